@@ -14,6 +14,7 @@ use crate::time::{Clock, Instant, Timestamp};
 
 mod descriptor;
 mod piece;
+mod pool;
 mod remote;
 mod trouble;
 
@@ -24,7 +25,8 @@ pub mod sim;
 pub use piece::{Gone, Piece, Region, Slice};
 pub use trouble::{Trouble, patiently};
 
-/// Alignment, in bytes, of the position, the length and the memory of a write to an [`Open::Direct`] file.
+/// Alignment, in bytes, of the position, the length and the memory of a write to a file that bypasses
+/// the page cache.
 pub const BLOCK_ALIGN: usize = 4096;
 
 /// One open file. Shared within its shard behind an `Rc`.
@@ -90,6 +92,24 @@ pub trait File: 'static {
     /// Reserves `pos..pos + len` on the device and extends the file to at least there; new bytes
     /// read as zeros. `StorageFull` (ENOSPC) surfaces here, before anything depends on the room.
     fn allocate(&self, pos: u64, len: u64) -> impl Future<Output = io::Result<()>>;
+    /// Makes further writes go to the device by direct I/O, if the file system allows that; says whether it does.
+    /// Their positions, lengths and memory must then be aligned to [`BLOCK_ALIGN`]. They still need [`File::sync`],
+    /// and the file is no longer read through this handle.
+    fn bypass_cache(&self) -> bool {
+        false
+    }
+    /// Waits for the direct writes that a killed process has left in flight.
+    fn await_stale_writes(&self) -> impl Future<Output = ()> {
+        async {}
+    }
+    /// Makes reads take from the device only the pages that they name. The caller reads ahead with [`File::prefetch`].
+    fn disable_read_ahead(&self) {}
+    /// Starts reading a range into the page cache.
+    fn prefetch(&self, _range: Range<u64>) {}
+    /// Takes the file's advisory lock until it is closed; false if another handle has it. Never waits.
+    fn try_lock(&self) -> bool {
+        true
+    }
     /// Starts writing the bytes that were put to the device, in whole steps of this size (not 0),
     /// so that the next [`File::sync`] has little to do.
     fn begin_write_back(&self, _step_bytes: u64) {}
@@ -151,7 +171,7 @@ pub enum Open {
     Write,
     /// It does not exist yet (`AlreadyExists` otherwise); reading and writing.
     Create,
-    /// It exists; only for [`File::write_synced`], aligned to [`BLOCK_ALIGN`]. The writes bypass the page
+    /// It exists; only for writes, aligned to [`BLOCK_ALIGN`]. The writes bypass the page
     /// cache where the file system allows that.
     Direct,
 }
@@ -311,6 +331,10 @@ pub trait Env: Clone + 'static {
     /// Whether [`Env::sync_volume`] reports every failed write of an added volume. If not, only
     /// [`File::sync`] proves that a file is durable.
     fn is_volume_sync_reliable(&self, _path: &Path) -> bool {
+        true
+    }
+    /// Whether direct I/O works on an added volume, and is likely to be faster than the page cache.
+    fn prefers_direct_io(&self, _path: &Path) -> bool {
         true
     }
     /// Size of the volume that holds a directory.

@@ -3,18 +3,19 @@
 
 use std::fs::File;
 use std::ops::Deref;
+use std::sync::Arc;
 
-use tokio::runtime::Handle;
+use super::pool::Pool;
 
 /// The file, and the threads of its device.
 #[derive(Debug)]
 pub(super) struct Descriptor {
     file: Option<File>,
-    threads: Handle,
+    threads: Arc<Pool>,
 }
 
 impl Descriptor {
-    pub fn new(file: File, threads: Handle) -> Descriptor {
+    pub fn new(file: File, threads: Arc<Pool>) -> Descriptor {
         Descriptor { file: Some(file), threads }
     }
 
@@ -35,7 +36,7 @@ impl Deref for Descriptor {
 impl Drop for Descriptor {
     fn drop(&mut self) {
         if let Some(file) = self.file.take() {
-            drop(self.threads.spawn_blocking(move || drop(file)));
+            self.threads.spawn(move || drop(file));
         }
     }
 }

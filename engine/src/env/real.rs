@@ -23,7 +23,7 @@ mod device;
 mod epoll;
 mod file;
 mod line;
-mod pool;
+mod pools;
 mod ring;
 mod syscalls;
 #[cfg(test)]
@@ -35,7 +35,6 @@ pub mod uring;
 use device::{Device, Mount};
 pub use file::{DEVICES, Devices, RealFile};
 use line::Line;
-use pool::Pool;
 pub use ring::Ring;
 use threads::Startup;
 pub use threads::{ShardOptions, Shards, StartError, run, start_shards};
@@ -43,10 +42,6 @@ use timers::Timers;
 
 /// How long the tasks of a shard may work before [`Env::turn`] lets sockets and timers through.
 const TURN_BUDGET: Duration = Duration::from_micros(500);
-
-/// Threads per shard for [`Env::apart`]: one for handshakes, six for long work
-/// ([`crate::log::Aside`]), and four for name lookups and other short calls.
-const BLOCKING_THREADS: usize = 11;
 
 /// The event loop of a shard. On both, tasks of [`Queue::Request`] and [`Queue::Background`] may wait in line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -80,7 +75,6 @@ struct Shard {
     clock: Cell<Clock>,
     /// The loop's count of its turns when [`Env::turn`] last saw it change, and when that was.
     turn: Cell<(u64, Instant)>,
-    threads: Pool,
     /// The log directories: see [`Env::add_volume`].
     volumes: RefCell<Vec<(PathBuf, Rc<Device>)>>,
     /// For all other paths.
@@ -101,9 +95,8 @@ impl RealEnv {
             line: Line::default(),
             clock: Cell::default(),
             turn: Cell::new((0, Instant::ZERO)),
-            threads: Pool::new(BLOCKING_THREADS, startup.allowed),
             volumes: RefCell::default(),
-            elsewhere: Rc::new(Device::new(startup.allowed)),
+            elsewhere: Rc::new(Device::new(startup.pools.elsewhere.clone(), startup.shards)),
             startup,
         }))
     }
@@ -246,7 +239,7 @@ impl Env for RealEnv {
     }
 
     async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        self.0.threads.run(work).await
+        self.0.startup.pools.compute.run(work).await
     }
 
     fn processor_time() -> std::time::Duration {
@@ -259,18 +252,21 @@ impl Env for RealEnv {
     }
 
     fn open(&self, path: &Path, how: Open) -> io::Result<RealFile> {
-        Ok(RealFile::new(self, self.device_of(path), syscalls::open(path, how)?))
+        Ok(RealFile::new(self, self.device_of(path), syscalls::open(path, how)?, how))
     }
 
     async fn open_file(&self, path: &Path, how: Open) -> io::Result<RealFile> {
         let file = self.on_path(path, move |path| syscalls::open(&path, how)).await?;
-        Ok(RealFile::new(self, self.device_of(path), file))
+        Ok(RealFile::new(self, self.device_of(path), file, how))
     }
 
     async fn add_volume(&self, path: &Path) -> io::Result<()> {
         if !self.0.volumes.borrow().iter().any(|(dir, _)| dir == path) {
-            let device = Rc::new(Device::new(self.0.startup.allowed));
-            self.0.volumes.borrow_mut().push((path.to_owned(), device));
+            let device = Device::new(self.0.startup.pools.of_device(path), self.shards());
+            let workers = device.workers_max();
+            self.0.volumes.borrow_mut().push((path.to_owned(), Rc::new(device)));
+            let devices = self.0.volumes.borrow().len() as u32 + 1;
+            self.ring().inspect(|ring| ring.limit_workers(devices * workers));
         }
         let device = self.device_of(path);
         if device.mount.get().is_none() {
@@ -319,6 +315,10 @@ impl Env for RealEnv {
 
     fn is_volume_sync_reliable(&self, path: &Path) -> bool {
         self.device_of(path).mount.get().is_some_and(|mount| mount.is_syncfs_reliable())
+    }
+
+    fn prefers_direct_io(&self, path: &Path) -> bool {
+        self.device_of(path).mount.get().is_some_and(|mount| mount.prefers_direct_io())
     }
 
     async fn space(&self, path: &Path) -> io::Result<Space> {

@@ -1,5 +1,5 @@
 //! Classifies errors of the operating system. Most errors are final for the device. A full device
-//! and a process without descriptors are not, and must not be treated as a device failure.
+//! and a process without descriptors, threads or memory are not, and must not be treated as a device failure.
 
 use std::io;
 use std::time::Duration;
@@ -15,8 +15,8 @@ pub enum Trouble {
     /// The device has no room (ENOSPC, EDQUOT). Its data is intact. The exception is a sync that
     /// fails this way: then the device has lost data.
     Full,
-    /// The process or the system is out of descriptors (EMFILE, ENFILE). Nothing was done, and a
-    /// later retry works.
+    /// The process or the system is out of descriptors (EMFILE, ENFILE), memory (ENOMEM) or threads
+    /// (EAGAIN, ECANCELED). A later retry works.
     Descriptors,
     /// Anything else: the device's content is no longer known.
     Device,
@@ -25,11 +25,12 @@ pub enum Trouble {
 impl Trouble {
     /// The class of `error`.
     pub fn of(error: &io::Error) -> Trouble {
-        const ENFILE: i32 = 23;
-        const EMFILE: i32 = 24;
+        use nix::libc::{EAGAIN, ECANCELED, EMFILE, ENFILE, ENOMEM};
+        let is_shortage =
+            matches!(error.raw_os_error(), Some(EMFILE | ENFILE | ENOMEM | EAGAIN | ECANCELED));
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Trouble::Full,
-            _ if matches!(error.raw_os_error(), Some(EMFILE | ENFILE)) => Trouble::Descriptors,
+            _ if is_shortage => Trouble::Descriptors,
             _ => Trouble::Device,
         }
     }
@@ -41,7 +42,7 @@ pub async fn patiently<E: Env, T>(env: &E, what: impl AsyncFn() -> io::Result<T>
     loop {
         match what().await {
             Err(error) if Trouble::of(&error) == Trouble::Descriptors => {
-                tracing::warn!("out of file descriptors; waiting for one");
+                tracing::warn!(%error, "out of file descriptors, threads or memory; waiting");
                 env.sleep_until(env.now().after(DESCRIPTOR_PAUSE)).await;
             }
             done => return done,

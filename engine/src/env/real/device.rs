@@ -1,5 +1,5 @@
 //! One shard's share of a device. Each log directory has threads and permits of its own, so a
-//! stalled one holds nothing that the others need.
+//! stalled one holds nothing that the others need. The shards divide the permits.
 
 use std::cell::OnceCell;
 use std::fs::File;
@@ -7,21 +7,25 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use nix::sched::CpuSet;
 use nix::sys::statfs::{self, FsType};
 use nix::sys::statvfs::fstatvfs;
 
-use super::pool::Pool;
 use super::space_of;
 use crate::env::Space;
+use crate::env::pool::Pool;
 use crate::wait::Turns;
 
-/// Operations of one kind at a time. Each takes a thread, or a worker of the kernel. Flushes that
+/// Most operations of one kind that a shard runs at a time. Each takes a thread, or a worker of the kernel. Flushes that
 /// overlap share a commit of the file system's journal, and a flush of the device's cache.
 const AT_ONCE_MAX: u64 = 8;
-/// Threads for the four kinds, and for calls that need no permit: the journal's writes, the
-/// quorum's flushes, write-backs and closes.
-const THREADS_MAX: usize = 5 * AT_ONCE_MAX as usize;
+/// The same for all shards together, as long as each keeps two.
+const ALL_AT_ONCE_MAX: u64 = 32;
+/// The ring's operations that need no permit: two journal writes, a header, write-backs and read-ahead.
+const UNPERMITTED_MAX: u32 = 6;
+
+/// File systems on which direct I/O is missing, or no faster than the page cache: tmpfs, ramfs and ZFS.
+const BUFFERED: [FsType; 3] =
+    [statfs::TMPFS_MAGIC, FsType(0x8584_58f6_u32 as _), FsType(0x2fc1_2fc1)];
 
 /// File systems that answer `statfs` from memory, and whose `syncfs` reports failed writes.
 const LOCAL: [FsType; 4] = [
@@ -34,7 +38,8 @@ const LOCAL: [FsType; 4] = [
 const SYNCFS_KERNEL_MIN: (u32, u32) = (5, 17);
 
 pub(super) struct Device {
-    pub threads: Pool,
+    pub threads: Arc<Pool>,
+    at_once: u64,
     pub writes: Turns,
     pub flushes: Turns,
     pub reads: Turns,
@@ -42,6 +47,8 @@ pub(super) struct Device {
     pub metadata: Turns,
     /// Each write-back that is being started holds a clone.
     pub write_backs: Arc<()>,
+    /// The same for read-ahead.
+    pub prefetches: Arc<()>,
     /// Absent for files outside of all log directories.
     pub mount: OnceCell<Arc<Mount>>,
 }
@@ -55,16 +62,24 @@ pub(super) struct Mount {
 }
 
 impl Device {
-    pub fn new(allowed: CpuSet) -> Device {
+    pub fn new(threads: Arc<Pool>, shards: usize) -> Device {
+        let at_once = (ALL_AT_ONCE_MAX / shards as u64).clamp(2, AT_ONCE_MAX);
         Device {
-            threads: Pool::new(THREADS_MAX, allowed),
-            writes: Turns::new(AT_ONCE_MAX),
-            flushes: Turns::new(AT_ONCE_MAX),
-            reads: Turns::new(AT_ONCE_MAX),
-            metadata: Turns::new(AT_ONCE_MAX),
+            threads,
+            at_once,
+            writes: Turns::new(at_once),
+            flushes: Turns::new(at_once),
+            reads: Turns::new(at_once),
+            metadata: Turns::new(at_once),
             write_backs: Arc::default(),
+            prefetches: Arc::default(),
             mount: OnceCell::new(),
         }
+    }
+
+    /// The most workers of the shard's ring that this device can occupy.
+    pub fn workers_max(&self) -> u32 {
+        3 * self.at_once as u32 + UNPERMITTED_MAX
     }
 
     /// Runs a call on names or lengths on one of the device's threads.
@@ -82,7 +97,7 @@ impl Device {
         // One thread at a time asks.
         if Arc::strong_count(mount) == 1 {
             let mount = mount.clone();
-            drop(self.threads.handle().spawn_blocking(move || mount.sample()));
+            self.threads.spawn(move || drop(mount.sample()));
         }
         Some(Ok(*mount.sampled.lock().unwrap_or_else(PoisonError::into_inner)))
     }
@@ -98,6 +113,10 @@ impl Mount {
 
     pub fn is_syncfs_reliable(&self) -> bool {
         is_syncfs_reliable(self.kind, super::kernel())
+    }
+
+    pub fn prefers_direct_io(&self) -> bool {
+        !BUFFERED.contains(&self.kind)
     }
 
     fn sample(&self) -> io::Result<Space> {

@@ -1,4 +1,4 @@
-//! Files in the page cache. Writes, flushes and cold reads go through the shard's ring, or without
+//! Open files. Writes, flushes and cold reads go through the shard's ring, or without
 //! one to the threads of their [`Device`]. The shard itself only copies cached bytes.
 
 use std::cell::{Cell, RefCell};
@@ -16,7 +16,7 @@ use nix::libc;
 use super::device::Device;
 use super::{RealEnv, space_of, syscalls};
 use crate::env::descriptor::Descriptor;
-use crate::env::{self, Env, Gone, Piece, Region, Slice, Space};
+use crate::env::{self, Env, Gone, Open, Piece, Region, Slice, Space};
 use crate::histogram::Histogram;
 use crate::time::Instant;
 use crate::wait::Turn;
@@ -27,8 +27,16 @@ const QUEUED_MAX: Duration = Duration::from_millis(50);
 /// The file's writes then avoid the ring for this long.
 const DETOUR: Duration = Duration::from_secs(5);
 
+/// A direct write sleeps in its submitter while the device's queue is full, so a worker submits it. That costs a
+/// fifth of a request's CPU time. A shard with one device therefore submits a synced write itself if the previous
+/// one began within this time and has completed: the queue has just had room.
+const INLINE_WITHIN: Duration = Duration::from_millis(20);
+
 /// Write-backs that a shard starts on a device at a time. Further bytes wait for the next step.
 const WRITE_BACKS_MAX: usize = 2;
+
+/// Ranges that a shard reads ahead on a device at a time. Further ones are left to their readers.
+const PREFETCHES_MAX: usize = 2;
 
 /// Closed files of a shard whose descriptors responses still hold. At so many, reads are copied instead.
 const PINNED_MAX: usize = 128;
@@ -54,6 +62,11 @@ fn counted(error: impl Into<io::Error>) -> io::Error {
     error.into()
 }
 
+/// Whether the ring has given an operation back, as it does when the kernel cannot start a worker.
+fn has_not_run(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::ECANCELED | libc::EINTR | libc::EAGAIN))
+}
+
 thread_local! {
     static PINNED: RefCell<Vec<Weak<Descriptor>>> = RefCell::default();
 }
@@ -73,17 +86,23 @@ pub struct RealFile {
     waiting: Cell<(u64, u64)>,
     /// See [`DETOUR`].
     detour_until: Cell<Option<Instant>>,
+    is_direct: Cell<bool>,
+    /// See [`INLINE_WITHIN`].
+    inline_until: Cell<Instant>,
 }
 
 impl RealFile {
-    pub(super) fn new(env: &RealEnv, device: Rc<Device>, file: File) -> RealFile {
-        let file = Arc::new(Descriptor::new(file, device.threads.handle().clone()));
+    pub(super) fn new(env: &RealEnv, device: Rc<Device>, file: File, how: Open) -> RealFile {
+        let is_direct = Cell::new(how == Open::Direct && syscalls::bypass_cache(&file));
+        let file = Arc::new(Descriptor::new(file, device.threads.clone()));
         RealFile {
             env: env.clone(),
             device,
             file,
             waiting: Cell::default(),
             detour_until: Cell::default(),
+            is_direct,
+            inline_until: Cell::new(Instant::ZERO),
         }
     }
 
@@ -103,11 +122,17 @@ impl RealFile {
         mut permit: Option<Turn>,
     ) -> io::Result<(usize, Vec<B>)> {
         let env = &self.env;
-        let is_detoured = self.detour_until.get().is_some_and(|until| env.now() < until);
+        let now = env.now();
+        let is_detoured = self.detour_until.get().is_some_and(|until| now < until);
         if let Some(ring) = env.ring().filter(|_| !is_detoured) {
-            let mut op = ring.write((self.file.clone(), permit.take()), parts, skip, pos, flags);
+            let has_neighbours = env.0.volumes.borrow().len() > 1;
+            let has_had_room = now < self.inline_until.replace(now.after(INLINE_WITHIN));
+            let is_inline = has_had_room && !has_neighbours && flags == libc::RWF_DSYNC;
+            let may_sleep = self.is_direct.get() && !is_inline;
+            let target = (self.file.clone(), permit.take());
+            let mut op = ring.write(target, parts, skip, pos, flags, may_sleep);
             let overdue = async {
-                if env.0.volumes.borrow().len() < 2 {
+                if !has_neighbours {
                     std::future::pending::<()>().await;
                 }
                 env.sleep_until(env.now().after(QUEUED_MAX)).await;
@@ -122,12 +147,10 @@ impl RealFile {
                         op.await
                     }
                 };
-            match written.as_ref().map_err(io::Error::raw_os_error) {
-                Err(Some(libc::ECANCELED | libc::EINTR | libc::EAGAIN)) => {
-                    self.detour_until.set(Some(env.now().after(DETOUR)));
-                }
-                _ => return Ok((written?, parts)),
+            if !written.as_ref().is_err_and(has_not_run) {
+                return Ok((written?, parts));
             }
+            self.detour_until.set(Some(env.now().after(DETOUR)));
         }
         let write =
             move |file: &File| Ok((syscalls::write(file, &parts, skip, pos, flags)?, parts));
@@ -148,17 +171,23 @@ impl RealFile {
             let have = bytes.len();
             let at = pos + have as u64;
             let permit = self.device.reads.take().await;
-            bytes = match self.env.ring() {
-                Some(ring) => {
-                    ring.read((self.file.clone(), Some(permit)), bytes, len - have, at).await?
-                }
-                None => {
+            let mut read = Err(io::Error::from_raw_os_error(libc::ECANCELED));
+            let mut permit = Some(permit);
+            if let Some(ring) = self.env.ring() {
+                (read, bytes) =
+                    ring.read((self.file.clone(), permit.take()), bytes, len - have, at).await;
+            }
+            bytes = match read {
+                Ok(()) => bytes,
+                Err(error) if has_not_run(&error) => {
                     self.apart(move |file| {
                         syscalls::read(file, &mut bytes, len - have, at, 0).map(|()| bytes)
                     })
                     .await?
                 }
+                Err(error) => return Err(error),
             };
+            drop(permit);
             if bytes.len() == have {
                 break;
             }
@@ -173,10 +202,7 @@ impl RealFile {
         self.waiting.update(|(_, end)| (end, end));
         let flushed = match self.env.ring() {
             Some(ring) => match ring.sync((self.file.clone(), permit)).await {
-                // It has not run, because the kernel could not start a worker. The device is sound.
-                Err(error) if error.raw_os_error() == Some(libc::ECANCELED) => {
-                    self.apart(File::sync_data).await
-                }
+                Err(error) if has_not_run(&error) => self.apart(File::sync_data).await,
                 flushed => flushed,
             },
             None => self.apart(File::sync_data).await,
@@ -264,6 +290,38 @@ impl env::File for RealFile {
             .then(|| Piece::File(Region { file: self.file.clone(), gone: gone.clone(), range }))
     }
 
+    fn bypass_cache(&self) -> bool {
+        self.is_direct.set(syscalls::bypass_cache(&self.file));
+        self.is_direct.get()
+    }
+
+    async fn await_stale_writes(&self) {
+        self.apart(syscalls::await_direct_writes).await;
+    }
+
+    fn disable_read_ahead(&self) {
+        syscalls::disable_read_ahead(&self.file);
+    }
+
+    fn prefetch(&self, range: Range<u64>) {
+        if range.is_empty() || Arc::strong_count(&self.device.prefetches) > PREFETCHES_MAX {
+            return;
+        }
+        let (file, counted) = (self.file.clone(), self.device.prefetches.clone());
+        match self.env.ring() {
+            Some(ring) => ring.prefetch(file, range, counted),
+            None => self.device.threads.spawn(move || {
+                syscalls::prefetch(&file, range);
+                drop(counted);
+            }),
+        }
+    }
+
+    fn try_lock(&self) -> bool {
+        // A file system without locks protects nothing, and must not refuse a start.
+        !matches!(self.file.try_lock(), Err(std::fs::TryLockError::WouldBlock))
+    }
+
     fn begin_write_back(&self, step_bytes: u64) {
         let (from, end) = self.waiting.get();
         // Whole steps only: the next write goes into the last page, and must not find it locked.
@@ -276,10 +334,10 @@ impl env::File for RealFile {
         let counted = self.device.write_backs.clone();
         match self.env.ring() {
             Some(ring) => ring.begin_write_back(file, from..to, counted),
-            None => drop(self.device.threads.handle().spawn_blocking(move || {
+            None => self.device.threads.spawn(move || {
                 syscalls::begin_write_back(&file, from..to);
                 drop(counted);
-            })),
+            }),
         }
     }
 
@@ -333,7 +391,7 @@ fn responses_keep_only_so_many_closed_files_open() {
     let path = dir.path().join("file");
     std::fs::write(&path, [1]).expect("it is written");
     let body = async |env: RealEnv| {
-        let open = || env.open(&path, env::Open::Read).expect("it opens");
+        let open = || env.open(&path, Open::Read).expect("it opens");
         let some = || {
             Vec::from_iter(
                 (0..2 * PINNED_MAX).filter_map(|_| open().cached(0..1, &Gone::default())),

@@ -7,16 +7,18 @@
 #![allow(unsafe_code)]
 
 use std::any::Any;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use io_uring::types::{SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, opcode, squeue};
 use nix::libc;
+use nix::poll::{PollFd, PollFlags, ppoll};
 
 mod files;
 mod sockets;
@@ -25,9 +27,15 @@ mod sockets;
 const SUBMISSIONS: u32 = 256;
 /// The kernel keeps further completions in a list, which is only slower.
 const COMPLETIONS: u32 = 2_048;
-/// The kernel's default is four workers per core, and one stalled device could take them all. Each
-/// device's own limits ([`super::device`]) bound how many exist.
-const WORKERS_MAX: u32 = 1_024;
+/// The workers of a ring without a log directory. Each one [adds its own](super::device), so that a
+/// stalled device cannot take them all.
+const WORKERS_MIN: u32 = 32;
+/// `IORING_FEAT_NO_IOWAIT` and `IORING_ENTER_NO_IOWAIT` of Linux 6.15.
+const HAS_NO_IOWAIT: u32 = 1 << 17;
+const NO_IOWAIT: u32 = 1 << 7;
+/// Without them, a sleep in the ring counts as waiting for a disk. So after a sleep of this length the next
+/// one is a `ppoll`, which takes two more system calls.
+const IOWAIT_MAX: Duration = Duration::from_millis(2);
 /// The `user_data` of entries whose completion has no reader.
 const UNOBSERVED: u64 = u64::MAX;
 
@@ -39,6 +47,9 @@ pub struct Ring {
     free: RefCell<Vec<usize>>,
     /// Set on each write to a file.
     write_flags: squeue::Flags,
+    has_no_iowait: bool,
+    /// The last sleep took at least [`IOWAIT_MAX`].
+    is_quiet: Cell<bool>,
 }
 
 enum Slot {
@@ -66,7 +77,7 @@ impl Ring {
             builder.clone().setup_single_issuer().setup_defer_taskrun().build(SUBMISSIONS);
         let uring = deferring.or_else(|_| builder.build(SUBMISSIONS))?;
         // Linux 5.15 has both calls. An older kernel keeps its defaults.
-        let _ = uring.submitter().register_iowq_max_workers(&mut [WORKERS_MAX, 0]);
+        let _ = uring.submitter().register_iowq_max_workers(&mut [WORKERS_MIN, 0]);
         // SAFETY: a set of processors is plain bits, and the call gets its true size.
         unsafe {
             let mut allowed: libc::cpu_set_t = std::mem::zeroed();
@@ -77,12 +88,21 @@ impl Ring {
         // An older kernel makes the submitting thread wait for a frozen file system.
         let write_flags =
             if super::kernel() < (6, 12) { squeue::Flags::ASYNC } else { squeue::Flags::empty() };
+        // SAFETY: `Parameters` is a transparent `io_uring_params`, whose sixth word has the features.
+        let features = unsafe { std::ptr::from_ref(uring.params()).cast::<u32>().add(5).read() };
         Ok(Ring {
+            has_no_iowait: features & HAS_NO_IOWAIT != 0,
+            is_quiet: Cell::new(true),
             uring: uring.into(),
             slots: RefCell::default(),
             free: RefCell::default(),
             write_flags,
         })
+    }
+
+    /// Lets the kernel start at most so many workers for this ring.
+    pub(super) fn limit_workers(&self, count: u32) {
+        let _ = self.uring.borrow().submitter().register_iowq_max_workers(&mut [count, 0]);
     }
 
     /// Queues an operation for the end of this turn.
@@ -116,12 +136,13 @@ impl Ring {
     /// of all that have completed. Returns their number.
     pub(super) fn enter(&self, timeout: Option<Duration>) -> usize {
         let entered = match timeout {
-            None => self.uring.borrow().submit_and_wait(1),
             Some(Duration::ZERO) => self.submit_and_poll(),
-            Some(timeout) => self.submit_and_wait_for(timeout.into()),
+            _ if self.has_no_iowait => self.sleep(timeout),
+            _ => self.sleep_on_old_kernel(timeout),
         };
         if let Err(error) = entered {
-            let passing = [libc::ETIME, libc::EINTR, libc::EBUSY, libc::EAGAIN].map(Some);
+            let passing =
+                [libc::ETIME, libc::EINTR, libc::EBUSY, libc::EAGAIN, libc::ENOMEM].map(Some);
             assert!(passing.contains(&error.raw_os_error()), "io_uring_enter: {error}");
         }
         self.reap()
@@ -134,6 +155,37 @@ impl Ring {
         let flags = EnterFlags::GETEVENTS.bits();
         // SAFETY: the call has no argument in memory.
         unsafe { uring.submitter().enter::<libc::sigset_t>(queued, 0, flags, None) }
+    }
+
+    fn sleep(&self, timeout: Option<Duration>) -> io::Result<usize> {
+        let mut uring = self.uring.borrow_mut();
+        let queued = uring.submission().len() as u32;
+        let timeout = timeout.map(Timespec::from);
+        let arguments = timeout.iter().fold(SubmitArgs::new(), SubmitArgs::timespec);
+        let flags = (EnterFlags::GETEVENTS | EnterFlags::EXT_ARG).bits() | NO_IOWAIT;
+        // SAFETY: `SubmitArgs` is a transparent `io_uring_getevents_arg`, and its time outlives the call.
+        unsafe { uring.submitter().enter(queued, 1, flags, Some(&arguments)) }
+    }
+
+    fn sleep_on_old_kernel(&self, timeout: Option<Duration>) -> io::Result<usize> {
+        let begun = Instant::now();
+        let slept = match self.is_quiet.get() {
+            true => self.sleep_in_poll(timeout),
+            false => self.submit_and_wait_for(timeout.unwrap_or(IOWAIT_MAX).min(IOWAIT_MAX).into()),
+        };
+        self.is_quiet.set(begun.elapsed() >= IOWAIT_MAX);
+        slept
+    }
+
+    fn sleep_in_poll(&self, timeout: Option<Duration>) -> io::Result<usize> {
+        self.submit_and_poll()?;
+        if !self.uring.borrow_mut().completion().is_empty() {
+            return Ok(0);
+        }
+        // SAFETY: the ring outlives the borrow.
+        let ring = unsafe { BorrowedFd::borrow_raw(self.uring.borrow().as_raw_fd()) };
+        ppoll(&mut [PollFd::new(ring, PollFlags::POLLIN)], timeout.map(Into::into), None)?;
+        self.submit_and_poll()
     }
 
     fn submit_and_wait_for(&self, timeout: Timespec) -> io::Result<usize> {
@@ -245,6 +297,27 @@ mod tests {
     use std::rc::Rc;
 
     use super::*;
+
+    #[test]
+    fn a_completion_ends_each_kind_of_sleep() {
+        use nix::sys::eventfd::EventFd;
+        let mut ring = Ring::new().unwrap();
+        for (has_no_iowait, is_quiet) in [(ring.has_no_iowait, true), (false, true), (false, false)]
+        {
+            ring.has_no_iowait = has_no_iowait;
+            ring.is_quiet.set(is_quiet);
+            let event = std::sync::Arc::new(EventFd::new().unwrap());
+            let mut woken = ring.await_event(event.clone());
+            assert_eq!(ring.enter(Some(Duration::from_millis(1))), 0, "it times out");
+            ring.is_quiet.set(is_quiet);
+            std::thread::spawn(move || {
+                std::thread::sleep(Duration::from_millis(20));
+                event.write(1).unwrap();
+            });
+            // A sleep may also end for nothing, but the ring does not spin.
+            assert!((0..5).any(|_| ring.enter(None) == 1) && woken.take_completed().is_some());
+        }
+    }
 
     #[test]
     fn the_ring_keeps_the_resources_of_dropped_operations_until_they_complete() {

@@ -16,23 +16,54 @@ use nix::fcntl::{
 use nix::libc;
 use nix::unistd::{SysconfVar, sysconf};
 
-use crate::env::Open;
+use crate::env::{BLOCK_ALIGN, Open};
 
 pub(super) fn open(path: &Path, how: Open) -> io::Result<File> {
     let mut options = OpenOptions::new();
     let file =
         options.read(true).write(how != Open::Read).create_new(how == Open::Create).open(path)?;
     if how == Open::Direct {
-        // A killed process may have left a direct write in its ring. This call waits for it.
-        let _ = fallocate(&file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, 1);
+        await_direct_writes(&file);
         // Each direct write would have to drop its cached pages first.
         evict(&file);
     }
-    // A read of cached bytes must not write an access time. If the file system refuses either flag,
+    // A read of cached bytes must not write an access time. If the file system refuses the flag,
     // the file keeps the same promises.
-    let flags = if how == Open::Direct { OFlag::O_DIRECT } else { OFlag::O_NOATIME };
-    let _ = fcntl(&file, FcntlArg::F_SETFL(flags));
+    let _ = fcntl(&file, FcntlArg::F_SETFL(OFlag::O_NOATIME));
     Ok(file)
+}
+
+/// Waits for the file's direct writes, also for those that a killed process has left in its ring.
+pub(super) fn await_direct_writes(file: &File) {
+    let _ = fallocate(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, 1);
+}
+
+/// Turns direct I/O on, unless the file system lacks it or needs more than [`BLOCK_ALIGN`]. Never waits.
+pub(super) fn bypass_cache(file: &File) -> bool {
+    // SAFETY: the structure is plain numbers, and it and the empty path outlive the call.
+    let (asked, found) = unsafe {
+        let mut found: libc::statx = std::mem::zeroed();
+        let flags = libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC;
+        (
+            libc::statx(file.as_raw_fd(), c"".as_ptr(), flags, libc::STATX_DIOALIGN, &mut found),
+            found,
+        )
+    };
+    // Linux before 6.1 and some file systems do not tell. An alignment of 0 means no direct I/O.
+    let is_known = asked == 0 && found.stx_mask & libc::STATX_DIOALIGN != 0;
+    let fits = |align: u32| (1..=BLOCK_ALIGN as u32).contains(&align);
+    (!is_known || fits(found.stx_dio_mem_align) && fits(found.stx_dio_offset_align))
+        && fcntl(file, FcntlArg::F_SETFL(OFlag::O_DIRECT)).is_ok()
+}
+
+/// Never waits.
+pub(super) fn disable_read_ahead(file: &File) {
+    let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
+}
+
+pub(super) fn prefetch(file: &File, range: Range<u64>) {
+    let (pos, len) = (range.start as libc::off_t, (range.end - range.start) as libc::off_t);
+    let _ = posix_fadvise(file, pos, len, PosixFadviseAdvice::POSIX_FADV_WILLNEED);
 }
 
 /// Drops the clean pages of a file. Linux marks a page as clean when its write has failed, and the next

@@ -12,6 +12,7 @@ use std::time::Duration;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
+use super::pools::Pools;
 use super::{RealEnv, Runtime, Tasks, epoll, uring};
 use crate::env::activity::{Activity, Tracked};
 
@@ -94,8 +95,7 @@ pub enum StartError {
 /// The start-up parameters of a shard.
 #[derive(Clone)]
 pub(super) struct Startup {
-    /// The processors of the process, whichever one the shard is pinned to.
-    pub allowed: CpuSet,
+    pub pools: Arc<Pools>,
     pub index: usize,
     pub shards: usize,
     /// Zero of the monotonic clock, the same in every shard of a start.
@@ -142,6 +142,7 @@ where
     T: Send + 'static,
 {
     let (origin, shards, body) = (std::time::Instant::now(), ends.len(), Arc::new(body));
+    let pools = pools(shards)?;
     let (ready_tx, ready_rx) = mpsc::channel();
     let mut running = Shards { threads: Vec::new(), activities: Vec::new() };
     // Dropping a gate without opening it ends its shard.
@@ -149,7 +150,7 @@ where
     for (index, end) in ends.into_iter().enumerate() {
         let activity = Activity::new(options.abort_on_panic);
         let startup =
-            Startup { allowed: allowed(index)?, index, shards, origin, activity: activity.clone() };
+            Startup { pools: pools.clone(), index, shards, origin, activity: activity.clone() };
         let (options, body, ready_tx) = (options.clone(), body.clone(), ready_tx.clone());
         let (gate_tx, gate_rx) = mpsc::channel::<()>();
         let shard = move || {
@@ -192,21 +193,17 @@ pub fn run<Fut: Future>(
     body: impl FnOnce(RealEnv) -> Fut,
 ) -> Result<Fut::Output, StartError> {
     let options = ShardOptions { runtime, abort_on_panic: false, ..ShardOptions::default() };
+    let pools = pools(1)?;
     let (executor, _) = make(&options, 0)?;
     let origin = std::time::Instant::now();
-    let startup = Startup {
-        allowed: allowed(0)?,
-        index: 0,
-        shards: 1,
-        origin,
-        activity: Activity::new(false),
-    };
+    let startup = Startup { pools, index: 0, shards: 1, origin, activity: Activity::new(false) };
     Ok(executor.run(startup, body))
 }
 
-fn allowed(shard: usize) -> Result<CpuSet, StartError> {
-    sched_getaffinity(Pid::from_raw(0))
-        .map_err(|errno| StartError::Thread { shard, source: errno.into() })
+/// Starts the pools on the processors of the process, before any shard is pinned.
+fn pools(shards: usize) -> Result<Arc<Pools>, StartError> {
+    let start = || Pools::new(shards, sched_getaffinity(Pid::from_raw(0))?);
+    start().map(Arc::new).map_err(|source| StartError::Thread { shard: 0, source })
 }
 
 /// Creates the executor of the shard that will run on this thread, and its claim on a processor.

@@ -6,6 +6,7 @@
 //! | state of a change | process killed | power cut |
 //! |---|---|---|
 //! | in flight | wholly, by sector (512 bytes), or not | the same, then as below |
+//! | a direct write in flight | any of its sectors | the same, then as below |
 //! | completed | stays | each sector, each length, each name: kept or lost |
 //! | completed, then synced | stays | stays |
 //! | written with [`crate::env::File::write_synced`] | stays | stays; what was written before it does not gain |
@@ -72,6 +73,8 @@ pub(super) enum Op {
     Read { file: FileId, pos: u64, len: usize },
     // If it lands in part, it ends at a multiple of `unit`.
     Put { file: FileId, bytes: Vec<u8>, pos: u64, unit: u64 },
+    // Past the page cache, and not synced. If it lands in part, any of its sectors may.
+    PutDirect { file: FileId, bytes: Vec<u8>, pos: u64 },
     Sync { file: FileId, upto: u64 },
     Len { file: FileId },
     Truncate { file: FileId, len: u64 },
@@ -91,7 +94,7 @@ impl Op {
         match self {
             Op::Write { .. } => OpKind::Write,
             Op::Read { .. } => OpKind::Read,
-            Op::Put { .. } => OpKind::Put,
+            Op::Put { .. } | Op::PutDirect { .. } => OpKind::Put,
             Op::Sync { .. } => OpKind::Sync,
             Op::Len { .. } => OpKind::Len,
             Op::Truncate { .. } => OpKind::Truncate,
@@ -114,6 +117,7 @@ impl Op {
             Op::Write { file, .. }
             | Op::Read { file, .. }
             | Op::Put { file, .. }
+            | Op::PutDirect { file, .. }
             | Op::Sync { file, .. }
             | Op::Len { file }
             | Op::Truncate { file, .. }
@@ -209,7 +213,7 @@ impl Disk {
         let tail = if self.random.chance(1, 64) { self.random.between(2, 40) } else { 1 };
         let straggles = self.faults.stragglers.is_some_and(|one_in| self.random.chance(1, one_in));
         let tail = if straggles { self.random.between(50, 5_000) } else { tail };
-        let slow = if self.faults.spares(op.kind()) { 1 } else { self.faults.slow };
+        let slow = if self.faults.spares(&op) { 1 } else { self.faults.slow };
         self.in_flight.insert(number, op);
         (number, usual * tail * u64::from(slow))
     }
@@ -224,7 +228,7 @@ impl Disk {
 
     /// The operation's time has come.
     pub(super) fn arrive(&mut self, number: u64, wall: Timestamp) -> Arrival {
-        if self.faults.hang && !self.faults.spares(self.in_flight[&number].kind()) {
+        if self.faults.hang && !self.faults.spares(&self.in_flight[&number]) {
             return Arrival::Hangs;
         }
         self.complete(number, wall)
@@ -242,7 +246,11 @@ impl Disk {
             self.steps += 1;
         }
         let path = self.path_of(&op);
-        if let Op::Write { file, .. } | Op::Put { file, .. } | Op::Truncate { file, .. } = op {
+        if let Op::Write { file, .. }
+        | Op::Put { file, .. }
+        | Op::PutDirect { file, .. }
+        | Op::Truncate { file, .. } = op
+        {
             self.inodes.get_mut(&file).expect(KEPT).modified = wall;
         }
         let done = match self.faults.error(kind, &path, &self.random) {
@@ -404,7 +412,7 @@ impl Disk {
             let len = self.room_for(*file, *pos, len) as usize;
             return self.inodes_mut(*file).put(&bytes[..len], *pos);
         }
-        if let Op::Write { file, bytes, pos } = op {
+        if let Op::Write { file, bytes, pos } | Op::PutDirect { file, bytes, pos } = op {
             // Sector by sector, in any selection.
             let (keep, mut at) = (self.random.below(4), 0);
             while at < bytes.len() {
@@ -426,7 +434,9 @@ impl Disk {
             Op::Read { file, pos, len } => {
                 return Ok(Done::Bytes(self.inodes_mut(file).read(pos, len)));
             }
-            Op::Put { file, bytes, pos, .. } => self.put(file, &bytes, pos)?,
+            Op::Put { file, bytes, pos, .. } | Op::PutDirect { file, bytes, pos } => {
+                self.put(file, &bytes, pos)?
+            }
             Op::Sync { file, upto } => self.inodes_mut(file).sync(upto),
             Op::Len { file } => return Ok(Done::Len(self.inodes_mut(file).len())),
             Op::Truncate { len, .. } if len > FILE_BYTES_MAX => return Err(Errno::EFBIG.into()),

@@ -22,11 +22,12 @@ pub struct SimFile {
     life: Group,
     id: FileId,
     how: Open,
+    is_direct: Cell<bool>,
 }
 
 impl SimFile {
     pub(super) fn new(node: Node, life: Group, id: FileId, how: Open) -> SimFile {
-        SimFile { node, life, id, how }
+        SimFile { node, life, id, how, is_direct: Cell::new(how == Open::Direct) }
     }
 
     fn start(&self, op: Op) -> Doing {
@@ -35,6 +36,12 @@ impl SimFile {
 
     fn at_once(&self, op: Op) -> io::Result<Done> {
         self.node.at_once(self.life, op)
+    }
+
+    fn assert_aligned(&self, bytes: &[u8], pos: u64) {
+        let places = [pos as usize, bytes.len(), bytes.as_ptr().addr()];
+        let is_aligned = places.iter().all(|place| place.is_multiple_of(BLOCK_ALIGN));
+        assert!(is_aligned || !self.is_direct.get(), "{} bytes at {pos}", bytes.len());
     }
 
     /// Passes a change on, if the file is open for writing.
@@ -59,13 +66,18 @@ impl File for SimFile {
     /// stops inside a sector.
     async fn write_some(&self, parts: Vec<Slice>, pos: u64) -> io::Result<(usize, Vec<Slice>)> {
         let mut bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
+        parts.iter().for_each(|part| self.assert_aligned(part, pos));
+        let unit = if self.is_direct.get() { BLOCK_ALIGN as u64 } else { SECTOR };
         if self.node.draw(8) == 0 {
-            let end =
-                (pos + 1 + self.node.draw(bytes.len().max(1) as u64)).next_multiple_of(SECTOR);
+            let end = (pos + 1 + self.node.draw(bytes.len().max(1) as u64)).next_multiple_of(unit);
             bytes.truncate((end - pos) as usize);
         }
         let len = bytes.len();
-        self.start(self.change(Op::Put { file: self.id, bytes, pos, unit: SECTOR })?).await?;
+        let write = match self.is_direct.get() {
+            true => Op::PutDirect { file: self.id, bytes, pos },
+            false => Op::Put { file: self.id, bytes, pos, unit },
+        };
+        self.start(self.change(write)?).await?;
         Ok((len, parts))
     }
 
@@ -81,15 +93,18 @@ impl File for SimFile {
     where
         B: Deref<Target = [u8]> + Send + 'static,
     {
-        let places = [pos as usize, bytes.len(), bytes.as_ptr().addr()];
-        let is_aligned = places.iter().all(|place| place.is_multiple_of(BLOCK_ALIGN));
-        assert!(is_aligned || self.how != Open::Direct, "{} bytes at {pos}", bytes.len());
+        self.assert_aligned(&bytes, pos);
         let write = self.change(Op::Write { file: self.id, bytes: bytes.to_vec(), pos })?;
         self.start(write).await.map(|_| bytes)
     }
 
     async fn allocate(&self, pos: u64, len: u64) -> io::Result<()> {
         nothing(self.start(self.change(Op::Allocate { file: self.id, pos, len })?).await)
+    }
+
+    fn bypass_cache(&self) -> bool {
+        self.is_direct.set(true);
+        true
     }
 
     fn cached(&self, range: Range<u64>, _: &Gone) -> Option<Piece> {
@@ -101,7 +116,7 @@ impl File for SimFile {
     }
 
     fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>> {
-        assert!(self.how != Open::Direct, "a direct file is not read");
+        assert!(!self.is_direct.get(), "a direct file is not read");
         // The bytes may or may not still be cached.
         let cached = self.node.is_cached();
         async move {

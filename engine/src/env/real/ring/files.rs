@@ -6,6 +6,7 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
 use io_uring::opcode;
+use io_uring::squeue::Flags;
 use io_uring::types::{Fd, FsyncFlags};
 use nix::libc;
 use nix::sys::eventfd::EventFd;
@@ -18,7 +19,7 @@ use crate::wait::Turn;
 type Target = (Arc<Descriptor>, Option<Turn>);
 
 impl Ring {
-    /// `pwritev2` of `parts`, without the first `skip` bytes of the first.
+    /// `pwritev2` of `parts`, without the first `skip` bytes of the first. If it `may_sleep`, a worker submits it.
     pub(in super::super) fn write<B: Deref<Target = [u8]> + 'static>(
         &self,
         target: Target,
@@ -26,11 +27,13 @@ impl Ring {
         skip: usize,
         pos: u64,
         flags: libc::c_int,
+        may_sleep: bool,
     ) -> Op<'_, (Vec<B>, Target, Vec<libc::iovec>)> {
         let vectors = super::super::syscalls::vectors(&parts, skip);
         let write =
             opcode::Writev::new(Fd(target.0.as_raw_fd()), vectors.as_ptr(), vectors.len() as u32);
-        let entry = write.offset(pos).rw_flags(flags).build().flags(self.write_flags);
+        let how = if may_sleep { Flags::ASYNC } else { self.write_flags };
+        let entry = write.offset(pos).rw_flags(flags).build().flags(how);
         // SAFETY: the operation owns the vectors and the parts. Both are on the heap, and do not move.
         unsafe { self.start(entry, (parts, target, vectors)) }
     }
@@ -42,7 +45,7 @@ impl Ring {
         mut bytes: Vec<u8>,
         len: usize,
         pos: u64,
-    ) -> io::Result<Vec<u8>> {
+    ) -> (io::Result<()>, Vec<u8>) {
         let room = &mut bytes.spare_capacity_mut()[..len.min(i32::MAX as usize)];
         let read = opcode::Read::new(
             Fd(target.0.as_raw_fd()),
@@ -50,12 +53,24 @@ impl Ring {
             room.len() as u32,
         );
         // On a worker: starting a read may wait for the file system's own metadata.
-        let entry = read.offset(pos).build().flags(io_uring::squeue::Flags::ASYNC);
+        let entry = read.offset(pos).build().flags(Flags::ASYNC);
         // SAFETY: the operation owns the buffer.
         let (read, (mut bytes, _)) = unsafe { self.start(entry, (bytes, target)) }.await;
         // SAFETY: the kernel has filled so many bytes from the present end on.
-        unsafe { bytes.set_len(bytes.len() + read?) };
-        Ok(bytes)
+        (read.map(|read| unsafe { bytes.set_len(bytes.len() + read) }), bytes)
+    }
+
+    /// Starts reading a range into the page cache, and holds `counted` until the device has the requests.
+    pub(in super::super) fn prefetch(
+        &self,
+        file: Arc<Descriptor>,
+        range: Range<u64>,
+        counted: Arc<()>,
+    ) {
+        let len = (range.end - range.start) as libc::off_t;
+        let advice = opcode::Fadvise::new(Fd(file.as_raw_fd()), len, libc::POSIX_FADV_WILLNEED);
+        // SAFETY: the entry names no memory.
+        drop(unsafe { self.start(advice.offset(range.start).build(), (file, counted)) });
     }
 
     /// `fdatasync`.

@@ -5,6 +5,7 @@ use std::io;
 use nix::errno::Errno;
 
 use super::super::random::Random;
+use super::Op;
 
 /// A kind of disk operation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -97,6 +98,11 @@ impl Fault {
         Fault { errno: Errno::EMFILE, ..Fault::eio(kind) }
     }
 
+    /// Every operation of this kind fails with ECANCELED: the kernel can start no worker for it.
+    pub fn ecanceled(kind: OpKind) -> Fault {
+        Fault { errno: Errno::ECANCELED, ..Fault::eio(kind) }
+    }
+
     /// Only where the path, written from the root (`/data/…`), begins with `prefix`.
     #[must_use]
     pub fn under(self, prefix: &str) -> Fault {
@@ -175,8 +181,11 @@ impl Default for Faults {
 
 impl Faults {
     /// Whether an operation goes on as usual on a slow or hanging device.
-    pub fn spares(&self, kind: OpKind) -> bool {
-        self.spares_cache && matches!(kind, OpKind::Put | OpKind::Open | OpKind::Len)
+    pub fn spares(&self, op: &Op) -> bool {
+        let is_direct = matches!(op, Op::PutDirect { .. });
+        self.spares_cache
+            && !is_direct
+            && matches!(op.kind(), OpKind::Put | OpKind::Open | OpKind::Len)
     }
 
     /// The error that this operation meets, if any. Every rule counts it.
