@@ -13,6 +13,7 @@ use std::path::Path;
 use crate::time::{Clock, Instant, Timestamp};
 
 mod descriptor;
+pub(crate) mod memory;
 mod piece;
 mod pool;
 mod remote;

@@ -7,15 +7,17 @@
 //! log has the newest record of each key. The crate must not know about topic names, leaders,
 //! clients or sockets.
 //!
+//! Start with [`Store`]: it opens a directory, recovers it, and gives out its logs.
+//!
 //! ## The path of a batch
 //!
 //! ```text
-//!  request's buffer ──► the segment's tail ── ring write ──► page cache ── flush ──► device
-//!     │                  (readers at the end)     (acks=1)   (other readers)  (bulk: acks=all)
-//!     └─ little waits: copy ──► the shard's journal: one O_DSYNC write for all partitions (acks=all)
+//!  request's buffer ── one copy ──► the cache ── direct write, gathered ──► segment ── flush (bulk: acks=all)
+//!     │                             (readers)
+//!     ├─ little waits: copy ──► the synced journal: one O_DSYNC write for all partitions (acks=all)
+//!     └─ acks=1: copy ────────► the buffered journal: one page cache write for all partitions
 //! ```
-//! That is a broker's path ([`log::Shared::with_write_behind`]). By default `append` itself writes to
-//! the page cache.
+//! That is a store's path. In a log that is opened without one, `append` itself writes to the page cache.
 //!
 //! ## Guarantees
 //!
@@ -37,10 +39,11 @@
 //!
 //! ## Map
 //!
+//! * [`store`]: one shard's part of a directory: replay, journal, cache, writes, back-pressure and close.
 //! * [`log`]: the log. Appending, reading,
 //!   recovery, retention, and what a follower needs: appending a leader's batches, and truncation.
-//!   Start here; the drawing of the offsets is in it.
-//! * [`journal`]: makes that durable. One file for all logs of a shard, one write in flight: that is
+//!   The drawing of the offsets is in it.
+//! * [`journal`]: makes that durable. It serves all logs of a shard with one write in flight: that is
 //!   the group commit.
 //! * [`batch`]: Kafka's record batch v2, the only record format, as a checked view over bytes.
 //!   Bytes on the wire are bytes on disk.
@@ -73,5 +76,8 @@ pub mod log;
 pub mod mutants;
 pub mod producers;
 pub mod segment;
+pub mod store;
 pub mod time;
 pub mod wait;
+
+pub use store::{Store, StoreError, StoreOptions, run};

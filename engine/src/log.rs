@@ -5,14 +5,15 @@
 //!    │ … segments …                │                           │              │
 //!    ├─────────────────────────────┼───────────────────────────┼──────────────┤
 //!    │ survives power loss: in the │ survives the process: in  │ in memory:   │
-//!    │ segments or in the journal  │ the segments' page cache  │ write-behind │
+//!    │ segments or in the journal  │ segments or the journal   │ the cache    │
 //! ```
 //! All ends are exclusive. Appending is synchronous: when `append` returns, the batch has its offsets
 //! and can be read. It is written too, except [with write-behind](Shared::with_write_behind).
 //! [`Log::synced`] tells when it survives power loss:
 //! a log that asks for that has the journal do it ([`crate::journal`]), any other is flushed when its
 //! settings say so. The rooms: `writer` (putting batches into segments, rolling, the ways in which a
-//! device says no), `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
+//! device says no), `write_behind` (the same by way of the `cache`, with `writeback` and `segment_writer`),
+//! `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
 //! elsewhere), [`truncation`] (taking back the end), [`read`], [`time`] (lookups by timestamp),
 //! [`transactions`], `cursor` (walking a file), `files` (which stay open), [`recovery`] (open after a crash),
 //! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
@@ -52,6 +53,7 @@ pub mod truncation;
 
 mod ages;
 mod aside;
+pub(crate) mod cache;
 mod checkpoints;
 mod cursor;
 mod disk;
@@ -59,9 +61,11 @@ mod files;
 mod holes;
 mod index_file;
 mod permits;
+mod segment_writer;
 mod swap;
 mod syncs;
 mod write_behind;
+mod writeback;
 mod writer;
 
 pub use aside::Aside;
@@ -78,6 +82,8 @@ pub use truncation::TruncateError;
 pub use write_behind::WriteBehind;
 
 pub(crate) use syncs::Mark;
+pub(crate) use write_behind::ROOMY_BYTES;
+pub(crate) use writeback::Writeback;
 
 use checkpoints::CheckpointState;
 use files::{Claim, OpenFiles};
@@ -87,7 +93,7 @@ use syncs::Reached;
 /// How durable an appended batch is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Durability {
-    /// In the page cache: survives the process (`kill -9`), not the power.
+    /// With the kernel: survives the process (`kill -9`), not the power.
     Written,
     /// Flushed: survives power loss.
     Synced,
@@ -378,7 +384,7 @@ pub enum AppendError {
     /// The device is full. Later attempts may succeed; what is stored stays readable.
     #[error("no space left on the device")]
     NoSpace,
-    /// The process has no file descriptor to give. Later attempts may succeed.
+    /// The process has no file descriptor or no memory to give. Later attempts may succeed.
     #[error("no file descriptor is left")]
     NoDescriptor,
     /// The log is being closed.
@@ -522,6 +528,9 @@ impl<E: Env> Log<E> {
         };
         // If `flush.messages` was lowered, unsynced batches must be synced.
         self.0.maybe_sync();
+        if self.required() == Durability::Written {
+            self.write_soon();
+        }
         // A log that never had a record has nothing to recover, and the disk keeps no room for its checkpoints.
         if self.required() != was && self.end() > Offset::ZERO {
             // Journaled batches may stand between loose ones, and no later batch will ask for a flush.
@@ -666,10 +675,9 @@ impl<E: Env> Log<E> {
     }
 
     async fn settle(&self) -> io::Result<()> {
+        self.0.trim_active(&mut self.0.state.borrow_mut(), 0);
         self.0.flush_files().await?;
-        if let (Some(journal), Some(place)) = (self.0.shared.journal(), &self.0.place) {
-            journal.release(&place.name);
-        }
+        self.0.place.iter().for_each(|place| place.is_settled.set(true));
         let stored = self.0.checkpoint.get();
         let knows_committed = stored.committed.max(stored.start) >= self.committed();
         if (stored.start, stored.end) == (self.start(), self.end()) && knows_committed {

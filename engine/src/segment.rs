@@ -1,8 +1,8 @@
 //! One file of a log, and what is derived from it.
 //!
 //! A segment is named by its base offset, twenty digits wide, as in Kafka: `….log` holds record
-//! batches back to back and nothing else, `….index` what [`index`] saves. It is written in the page
-//! cache, and flushed when its successor has begun, or earlier.
+//! batches back to back and nothing else, `….index` what [`index`] saves. It is flushed when its
+//! successor has begun, or earlier. Until then zeros may follow its batches (`output`).
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
@@ -17,9 +17,11 @@ use crate::wait::Turns;
 
 pub mod index;
 pub mod markers;
+pub(crate) mod output;
 pub(crate) mod tail;
 
 use index::Index;
+use output::Output;
 use tail::Tail;
 
 /// Largest segment, in bytes: positions are 32 bits wide in Kafka (`segment.bytes` is an int).
@@ -64,6 +66,15 @@ pub(crate) struct Segment<E: Env> {
     pub base: Offset,
     /// Opened on first use; `None` again when it was idle.
     file: RefCell<Option<Rc<E::File>>>,
+    /// The same for the log's writer, which does not use `file`.
+    output: RefCell<Option<Rc<Output<E>>>>,
+    pub has_had_output: Cell<bool>,
+    /// The most bytes that the writer has given the file, padding and reserved space included.
+    pub allocated: Cell<u64>,
+    /// The writer has yet to cut those off.
+    pub wants_trim: Cell<bool>,
+    /// The end of the range that was last read ahead.
+    pub prefetched: Cell<u64>,
     /// The log's writer has yet to create the file. The tail has all batches until then.
     pub is_uncreated: Cell<bool>,
     pub tail: RefCell<Tail>,
@@ -82,6 +93,10 @@ pub(crate) struct Segment<E: Env> {
     pub index_turns: OnceCell<Turns>,
     /// The writer has asked for that.
     pub indexing: Cell<bool>,
+    /// A task writes the index file.
+    pub is_saving: Cell<bool>,
+    /// The largest batch timestamp, once the segment is finished and that is known.
+    pub max_timestamp: Cell<Option<Timestamp>>,
     /// A number of leading bytes and their largest timestamp, for retention.
     pub latest: Cell<(u64, Option<Timestamp>)>,
     /// Largest timestamp of the first batch, or its append time if it has none. Rolling by time
@@ -108,6 +123,11 @@ impl<E: Env> Segment<E> {
         Rc::new(Segment {
             base,
             file: RefCell::new(None),
+            output: RefCell::new(None),
+            has_had_output: Cell::new(false),
+            allocated: Cell::new(0),
+            wants_trim: Cell::new(false),
+            prefetched: Cell::new(0),
             is_uncreated: Cell::new(false),
             tail: RefCell::default(),
             size: Cell::new(size),
@@ -118,6 +138,8 @@ impl<E: Env> Segment<E> {
             indexed: Cell::new(0),
             index_turns: OnceCell::new(),
             indexing: Cell::new(false),
+            is_saving: Cell::new(false),
+            max_timestamp: Cell::new(None),
             latest: Cell::new((0, None)),
             first_timestamp: Cell::new(None),
             begun: Cell::new(None),
@@ -169,21 +191,39 @@ impl<E: Env> Segment<E> {
         self.file.borrow_mut().insert(Rc::new(file)).clone()
     }
 
-    /// Reads from its `file`, and from the tail where that ends.
-    pub async fn read_at(&self, file: &E::File, pos: u64, len: usize) -> io::Result<Slice> {
-        let end = pos + len as u64;
-        let file_end = self.tail.borrow().unwritten_from().map_or(end, |from| from.clamp(pos, end));
-        // Before the wait, during which the tail may drop them.
-        let mut unwritten = Vec::with_capacity((end - file_end) as usize);
-        self.tail.borrow().copy(file_end..end, &mut unwritten);
-        if file_end == pos {
-            return Ok(unwritten.into());
-        }
-        let read = file.read_at(pos, (file_end - pos) as usize).await?;
-        let is_all = unwritten.is_empty() || pos + (read.len() as u64) < file_end;
-        Ok(if is_all { read } else { [&*read, &unwritten].concat().into() })
+    /// The writer's handle, if that is open.
+    pub fn output(&self) -> Option<Rc<Output<E>>> {
+        self.output.borrow().clone()
     }
 
+    pub fn keep_output(&self, output: Output<E>) -> Rc<Output<E>> {
+        self.is_uncreated.set(false);
+        self.has_had_output.set(true);
+        self.output.borrow_mut().insert(Rc::new(output)).clone()
+    }
+
+    /// Whether the log's writer has something to do for it.
+    pub fn has_work(&self) -> bool {
+        self.is_uncreated.get()
+            || self.wants_trim.get()
+            || self.tail.borrow().unwritten_from().is_some()
+    }
+
+    /// Reads from its `file`, and from the tail where that begins.
+    pub async fn read_at(&self, file: &E::File, pos: u64, len: usize) -> io::Result<Slice> {
+        let end = pos + len as u64;
+        let file_end = self.tail.borrow().start().map_or(end, |from| from.clamp(pos, end));
+        // Before the wait, during which the tail may drop them.
+        let cached = Vec::from_iter(self.tail.borrow().bytes(file_end..end)).concat();
+        if file_end == pos {
+            return Ok(cached.into());
+        }
+        let read = file.read_at(pos, (file_end - pos) as usize).await?;
+        let is_all = cached.is_empty() || pos + (read.len() as u64) < file_end;
+        Ok(if is_all { read } else { [&*read, &cached].concat().into() })
+    }
+
+    /// Whether it is open for readers.
     pub fn is_open(&self) -> bool {
         self.file.borrow().is_some()
     }
@@ -193,16 +233,21 @@ impl<E: Env> Segment<E> {
         self.index.borrow().is_some() && self.indexed.get() >= self.size.get()
     }
 
-    /// Closes the file, unless that could lose a write's error or the file itself.
+    /// Closes its handles, unless that could lose a write's error or the file itself.
     pub fn close(&self) {
-        if !self.replaced.get() && !self.dirty.get() {
+        let is_only_read = !self.dirty.get() || self.has_work() || self.output.borrow().is_some();
+        if !self.replaced.get() && is_only_read {
             self.file.take();
+        }
+        if !self.dirty.get() {
+            self.output.take();
         }
     }
 
     /// Closes the file of a log that has ended, even if it is not flushed.
     pub fn let_go(&self) {
         self.file.take();
+        self.output.take();
     }
 
     /// Drops a segment whose file has been removed. Unless a reader is left, another thread closes the file.
@@ -217,7 +262,7 @@ impl<E: Env> Segment<E> {
     pub fn rest(&self) {
         self.checked.forget();
         if !self.touched.replace(false) && !self.replaced.get() && !self.dirty.get() {
-            *self.file.borrow_mut() = None;
+            self.close();
             *self.index.borrow_mut() = None;
             self.indexed.set(0);
         }

@@ -44,7 +44,7 @@ use isr::Proposal;
 pub enum Acks {
     /// 0: no response at all; the batch is in the leader's memory.
     None,
-    /// 1: the batch is in the leader's page cache. It survives `kill -9`, but not a power cut.
+    /// 1: the leader's kernel has the batch. It survives `kill -9`, but not a power cut.
     Leader,
     /// all (-1): every in-sync replica holds it durably.
     All,

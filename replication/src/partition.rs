@@ -263,7 +263,7 @@ impl<E: Env> Partition<E> {
             leader.on_append(end, partition.env.now());
         }
         let all = acks == Acks::All;
-        if !all {
+        if acks == Acks::Leader {
             partition.log.write_soon();
         }
         // Consumers wait for the high watermark, which waits for the device.

@@ -236,21 +236,14 @@ pub fn named_max(size: usize) -> usize {
 #[derive(Debug, Clone, Copy)]
 pub struct Checked<'a> {
     batch: Batch<'a>,
-    /// See [`Checked::within`].
-    buffer: Option<&'a Slice>,
     /// Timestamp type and maximal timestamp to store, if they differ from the header's.
     times: Option<(TimestampType, Timestamp)>,
 }
 
 impl<'a> Checked<'a> {
-    /// Names the buffer that the batch lies in. A log then keeps that buffer instead of a copy.
-    pub fn within(self, buffer: &'a Slice) -> Checked<'a> {
-        Checked { buffer: Some(buffer), ..self }
-    }
-
-    /// Its records, if they lie in that buffer.
-    pub(crate) fn shared_payload(&self) -> Option<Slice> {
-        self.buffer?.locate(self.payload())
+    /// Has no effect: a log copies each batch into its cache, whichever buffer it lies in.
+    pub fn within(self, _buffer: &'a Slice) -> Checked<'a> {
+        self
     }
 
     /// Maximal timestamp that the stored batch will have (the header's may have been wrong).
@@ -283,7 +276,7 @@ impl<'a> Checked<'a> {
             return Err(BatchError::TooLarge { size: into.len(), max: rules.batch_bytes_max });
         }
         let batch = Batch::first(into).expect("it was written just now");
-        Ok(Checked { batch, buffer: None, times: self.times })
+        Ok(Checked { batch, times: self.times })
     }
 
     /// The bytes as they were checked, unstamped. A follower appends these.
@@ -353,11 +346,7 @@ impl<B: Deref<Target = [u8]>> OwnedBatch<B> {
     /// The batch.
     pub fn batch(&self) -> Checked<'_> {
         let bytes = self.anew.as_deref().unwrap_or(&self.sent);
-        Checked {
-            batch: Batch::first(bytes).expect("it was checked"),
-            buffer: None,
-            times: self.times,
-        }
+        Checked { batch: Batch::first(bytes).expect("it was checked"), times: self.times }
     }
 }
 
@@ -385,7 +374,7 @@ pub fn check_within<'a>(
         TimestampType::LogAppendTime => rules.timestamps.now,
     };
     let as_is = kind == TimestampType::CreateTime && stored == batch.max_timestamp();
-    Ok(Checked { batch, buffer: None, times: if as_is { None } else { Some((kind, stored)) } })
+    Ok(Checked { batch, times: if as_is { None } else { Some((kind, stored)) } })
 }
 
 /// Checks shape and CRC of the first batch in bytes from a leader or from this broker itself. These
@@ -394,7 +383,7 @@ pub fn check_within<'a>(
 pub fn check_trusted(bytes: &[u8]) -> Result<Checked<'_>, BatchError> {
     let batch = Batch::first(bytes).map_err(|error| explain(error, bytes))?;
     check_crc(&batch)?;
-    Ok(Checked { batch, buffer: None, times: None })
+    Ok(Checked { batch, times: None })
 }
 
 fn one_batch(bytes: &[u8]) -> Result<Batch<'_>, BatchError> {

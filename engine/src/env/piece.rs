@@ -8,20 +8,31 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::descriptor::Descriptor;
+use super::memory::SharedPages;
 
-/// Immutable bytes that were read from a file or a socket. Cloning clones a pointer.
+/// Immutable bytes that were read from a file or a socket, or lie in the cache. Cloning clones a pointer.
 #[derive(Clone, Debug)]
 pub struct Slice {
-    read: Arc<Vec<u8>>,
+    memory: Memory,
     range: Range<usize>,
 }
 
+#[derive(Clone, Debug)]
+enum Memory {
+    Heap(Arc<Vec<u8>>),
+    Pages(SharedPages),
+}
+
 impl Slice {
+    pub(super) fn of_pages(pages: SharedPages, range: Range<usize>) -> Slice {
+        Slice { memory: Memory::Pages(pages), range }
+    }
+
     /// The bytes at `range` of this slice, in the same memory.
     pub fn part(&self, range: Range<usize>) -> Slice {
         assert!(range.end <= self.len(), "the part lies inside");
         let from = self.range.start;
-        Slice { read: self.read.clone(), range: from + range.start..from + range.end }
+        Slice { memory: self.memory.clone(), range: from + range.start..from + range.end }
     }
 
     /// The same for `bytes`, if they lie in this slice.
@@ -30,26 +41,30 @@ impl Slice {
         (start + bytes.len() <= self.len()).then(|| self.part(start..start + bytes.len()))
     }
 
-    /// The whole buffer that it keeps alive.
-    pub(crate) fn buffer(&self) -> &Arc<Vec<u8>> {
-        &self.read
-    }
-
-    /// That buffer, unless another slice shares it.
+    /// The whole buffer that it keeps alive, unless another slice or the cache shares it.
     pub fn into_buffer(self) -> Option<Vec<u8>> {
-        Arc::into_inner(self.read)
+        match self.memory {
+            Memory::Heap(buffer) => Arc::into_inner(buffer),
+            Memory::Pages(_) => None,
+        }
     }
 
-    /// Releases the surrounding buffer if most of it is unused: only the slice counts as held.
+    /// Releases the surrounding buffer if most of it is unused: only the slice counts as held. The cache
+    /// counts its own memory.
     pub fn shrink(&mut self) {
-        if self.len() < self.read.len() / 2 {
+        if matches!(&self.memory, Memory::Heap(buffer) if self.len() < buffer.len() / 2) {
             *self = self.to_vec().into();
         }
     }
 
     /// Grows by `next` if that follows in the same memory; says whether it did.
     pub fn join(&mut self, next: &Slice) -> bool {
-        let follows = Arc::ptr_eq(&self.read, &next.read) && self.range.end == next.range.start;
+        let is_same = match (&self.memory, &next.memory) {
+            (Memory::Heap(one), Memory::Heap(other)) => Arc::ptr_eq(one, other),
+            (Memory::Pages(one), Memory::Pages(other)) => one.is_same(other),
+            _ => false,
+        };
+        let follows = is_same && self.range.end == next.range.start;
         if follows {
             self.range.end = next.range.end;
         }
@@ -59,7 +74,7 @@ impl Slice {
 
 impl From<Vec<u8>> for Slice {
     fn from(bytes: Vec<u8>) -> Slice {
-        Slice { range: 0..bytes.len(), read: Arc::new(bytes) }
+        Slice { range: 0..bytes.len(), memory: Memory::Heap(Arc::new(bytes)) }
     }
 }
 
@@ -68,7 +83,10 @@ impl Deref for Slice {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        &self.read[self.range.clone()]
+        match &self.memory {
+            Memory::Heap(buffer) => &buffer[self.range.clone()],
+            Memory::Pages(pages) => pages.get(self.range.clone()),
+        }
     }
 }
 
@@ -145,6 +163,6 @@ mod tests {
     fn a_small_part_does_not_keep_a_large_read_alive() {
         let mut part = Slice::from((0..100).collect::<Vec<u8>>()).part(5..20).part(1..3);
         part.shrink();
-        assert_eq!(*part.read, [6, 7]);
+        assert_eq!(part.into_buffer().unwrap(), [6, 7]);
     }
 }

@@ -1,80 +1,66 @@
-//! The memory that waits for one device on one shard: the journal's frames, the buffers of
-//! batches that their segments do not have yet, and bulk in the page cache whose flush is due.
-//! Writers wait while it is above its limit.
+//! The memory that waits for one device on one shard: the journal's frames, bulk that is not flushed yet, and
+//! the part of the cache that is unwritten beyond its allowance. Writers wait while it is above its limit.
 
-use std::cell::{Cell, RefCell};
-use std::rc::{Rc, Weak};
-use std::sync::Arc;
+use std::cell::Cell;
 
-use crate::env::Slice;
 use crate::wait::Watch;
 
-/// The count, in bytes.
-#[derive(Default)]
+/// The counts, in bytes.
 pub(crate) struct Backlog {
-    bytes: Cell<usize>,
+    /// Frames and bulk.
+    pending: Cell<usize>,
+    /// The cache's slabs that hold an unwritten batch.
+    dirty: Cell<usize>,
+    /// So many of those wait for nothing: their writes are deferred on purpose.
+    allowance: usize,
     /// Rises when the bytes decrease.
     pub drained: Watch,
-    /// Rises when all logs should write what they have deferred.
-    pub pressure: Watch,
-    /// The batches of one request come in a row, and share the charge for its buffer.
-    latest: RefCell<Weak<Charge>>,
 }
-
-/// A buffer that counts until this is dropped.
-pub(crate) struct Charge {
-    backlog: Rc<Backlog>,
-    buffer: Arc<Vec<u8>>,
-}
-
-/// About the memory that keeping a buffer takes besides its bytes.
-const OVERHEAD_BYTES: usize = 256;
 
 impl Backlog {
+    pub fn new(allowance: usize) -> Backlog {
+        Backlog { pending: Cell::new(0), dirty: Cell::new(0), allowance, drained: Watch::new(0) }
+    }
+
     pub fn bytes(&self) -> usize {
-        self.bytes.get()
+        self.pending.get() + self.dirty.get().saturating_sub(self.allowance)
     }
 
     pub fn add(&self, bytes: usize) {
-        self.bytes.update(|before| before + bytes);
+        self.pending.update(|before| before + bytes);
     }
 
     pub fn remove(&self, bytes: usize) {
-        self.bytes.update(|before| before - bytes);
+        self.subtract(&self.pending, bytes);
+    }
+
+    pub fn add_dirty(&self, bytes: usize) {
+        self.dirty.update(|before| before + bytes);
+    }
+
+    pub fn remove_dirty(&self, bytes: usize) {
+        self.subtract(&self.dirty, bytes);
+    }
+
+    fn subtract(&self, count: &Cell<usize>, bytes: usize) {
+        count.set(count.get().checked_sub(bytes).expect("no more is removed than was added"));
         self.drained.raise(self.drained.value() + 1);
     }
 
-    /// Counts the whole buffer that `slice` keeps alive.
-    pub fn charge(self: &Rc<Self>, slice: &Slice) -> Rc<Charge> {
-        let latest = self.latest.borrow().upgrade();
-        latest.filter(|it| Arc::ptr_eq(&it.buffer, slice.buffer())).unwrap_or_else(|| {
-            let charge = Rc::new(Charge { backlog: self.clone(), buffer: slice.buffer().clone() });
-            self.add(charge.bytes());
-            self.latest.replace(Rc::downgrade(&charge));
-            charge
-        })
-    }
-}
-
-impl Charge {
-    fn bytes(&self) -> usize {
-        self.buffer.capacity() + OVERHEAD_BYTES
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.backlog.remove(self.bytes());
+    /// Whether three quarters of the allowance are dirty, and at least `bytes_min`.
+    pub fn is_mostly_dirty(&self, bytes_min: usize) -> bool {
+        self.dirty.get() > bytes_min.max(self.allowance / 4 * 3)
     }
 }
 
 #[test]
-fn a_buffer_counts_once_and_until_its_last_batch_is_dropped() {
-    let (backlog, request) = (Rc::<Backlog>::default(), Slice::from(vec![0; 10_000]));
-    let first = backlog.charge(&request.part(0..10));
-    let second = backlog.charge(&request.part(10..20));
-    drop(first);
-    assert_eq!(backlog.bytes(), 10_000 + OVERHEAD_BYTES);
-    drop(second);
-    assert_eq!(backlog.bytes(), 0);
+fn dirty_memory_counts_only_beyond_its_allowance() {
+    let backlog = Backlog::new(100);
+    backlog.add(7);
+    backlog.add_dirty(80);
+    assert_eq!((backlog.bytes(), backlog.is_mostly_dirty(0)), (7, true));
+    backlog.add_dirty(30);
+    assert_eq!(backlog.bytes(), 17);
+    backlog.remove_dirty(40);
+    assert_eq!((backlog.bytes(), backlog.is_mostly_dirty(0)), (7, false));
 }

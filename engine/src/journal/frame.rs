@@ -1,83 +1,57 @@
-//! The format of a journal: frames of entries, each frame one device write.
+//! The format of a journal: a header file, and parts with frames of entries. Each frame is one write.
 //!
 //! ```text
-//!  header │ part 0: frame frame frame … │ part 1: frame … │ part 2: …
+//!  journal/3              header: session, and the first live frame of each kind
+//!  journal/3.synced.17    frame frame frame …
+//!  journal/3.buffered.2   frame frame …
 //!  frame = head · (row · name · bytes)…  · zeros to the next block
 //! ```
-//! A frame is valid only if it is complete and follows the previous one: its checksum covers all of
-//! it, its session is the header's, and its number is the next. So frames left by an earlier
-//! process, or by an earlier pass over the parts, end a part just as zeros do.
-
-use std::ops::{Deref, DerefMut};
+//! A frame counts only if it is complete and live: its checksum covers all of it, its session is the
+//! header's, and its number is not below the header's. So frames left by an earlier pass over a part
+//! count as little as zeros.
+//!
+//! Version 1 had the same frames in one file, behind an [`OldHeader`].
 
 use zerocopy::byteorder::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::env::BLOCK_ALIGN;
 use crate::ids::Offset;
 
 /// "RBjh", the first word of the header.
 const HEADER_MAGIC: u32 = 0x686a_4252;
 /// "RBjf", the first word of a frame.
 const FRAME_MAGIC: u32 = 0x666a_4252;
-/// Version of both.
-const VERSION: u32 = 1;
+/// Version of the format.
+const VERSION: u32 = 2;
 
-/// Parts of a journal: one is written, one is being settled, one is free.
-pub const PARTS: usize = 3;
-/// The session in the header of a journal that was replayed. No frame has it.
-pub const NO_SESSION: u64 = u64::MAX;
-
-/// Memory that is aligned for a direct write.
-#[derive(Default)]
-pub struct Block {
-    memory: Vec<u8>,
-    start: usize,
-    len: usize,
+/// How the frames of a part are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// By direct I/O with `O_DSYNC`: they survive a power cut.
+    Synced,
+    /// Into the page cache: they survive the process.
+    Buffered,
 }
 
-impl Block {
-    /// So many zeros, rounded up to [`BLOCK_ALIGN`].
-    pub fn zeros(len: usize) -> Block {
-        let len = len.next_multiple_of(BLOCK_ALIGN);
-        let memory = vec![0; len + BLOCK_ALIGN];
-        Block { start: memory.as_ptr().align_offset(BLOCK_ALIGN), memory, len }
-    }
+impl Kind {
+    pub const BOTH: [Kind; 2] = [Kind::Synced, Kind::Buffered];
 
-    /// These bytes, and zeros behind them.
-    pub fn of(bytes: &[u8]) -> Block {
-        let mut block = Block::zeros(bytes.len());
-        block[..bytes.len()].copy_from_slice(bytes);
-        block
-    }
-
-    /// Sets the length, to the first one at most. The bytes stay.
-    pub fn resize(&mut self, len: usize) {
-        self.len = len;
+    /// The beginning of the names of such parts of a journal.
+    pub fn prefix(self, journal: &str) -> String {
+        match self {
+            Kind::Synced => format!("{journal}.synced."),
+            Kind::Buffered => format!("{journal}.buffered."),
+        }
     }
 }
 
-impl Deref for Block {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        &self.memory[self.start..][..self.len]
-    }
-}
-
-impl DerefMut for Block {
-    fn deref_mut(&mut self) -> &mut [u8] {
-        &mut self.memory[self.start..][..self.len]
-    }
-}
-
-/// The first block of a journal.
+/// The content of a journal's header file. It lies in one sector, so it is replaced as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     /// Which process wrote the frames that count; random.
     pub session: u64,
-    /// Bytes of each part.
-    pub part_bytes: u64,
+    /// By [`Kind`]: frames with smaller numbers are not needed any more.
+    pub live_from: [u64; 2],
 }
 
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -86,18 +60,17 @@ struct RawHeader {
     magic: U32,
     version: U32,
     session: U64,
-    part_bytes: U64,
+    live_from: [U64; 2],
     crc: U32,
 }
 
 impl Header {
-    /// Its bytes, which stand at the start of the file.
     pub fn encode(self) -> Vec<u8> {
         let mut raw = RawHeader {
             magic: HEADER_MAGIC.into(),
             version: VERSION.into(),
             session: self.session.into(),
-            part_bytes: self.part_bytes.into(),
+            live_from: self.live_from.map(Into::into),
             crc: 0.into(),
         };
         raw.crc = crc32c::crc32c(raw.as_bytes()).into();
@@ -107,8 +80,48 @@ impl Header {
     /// Decodes a header; `None` if it is invalid or has another version.
     pub fn decode(bytes: &[u8]) -> Option<Header> {
         let (raw, _) = RawHeader::ref_from_prefix(bytes).ok()?;
-        let header = Header { session: raw.session.get(), part_bytes: raw.part_bytes.get() };
-        let whole = header.encode() == bytes[..size_of::<RawHeader>()];
+        let header = Header { session: raw.session.get(), live_from: raw.live_from.map(U64::get) };
+        bytes.starts_with(&header.encode()).then_some(header)
+    }
+}
+
+/// The first block of a journal of version 1. Three parts follow it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OldHeader {
+    pub session: u64,
+    /// Bytes of each part.
+    pub part_bytes: u64,
+}
+
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawOldHeader {
+    magic: U32,
+    version: U32,
+    session: U64,
+    part_bytes: U64,
+    crc: U32,
+}
+
+impl OldHeader {
+    /// Its bytes, which stand at the start of the file.
+    pub fn encode(self) -> Vec<u8> {
+        let mut raw = RawOldHeader {
+            magic: HEADER_MAGIC.into(),
+            version: 1.into(),
+            session: self.session.into(),
+            part_bytes: self.part_bytes.into(),
+            crc: 0.into(),
+        };
+        raw.crc = crc32c::crc32c(raw.as_bytes()).into();
+        raw.as_bytes().to_vec()
+    }
+
+    /// Decodes a header; `None` if it is invalid or has another version.
+    pub fn decode(bytes: &[u8]) -> Option<OldHeader> {
+        let (raw, _) = RawOldHeader::ref_from_prefix(bytes).ok()?;
+        let header = OldHeader { session: raw.session.get(), part_bytes: raw.part_bytes.get() };
+        let whole = header.encode() == bytes[..size_of::<RawOldHeader>()];
         whole.then_some(header)
     }
 }
@@ -123,7 +136,7 @@ pub struct Head {
     pub session: u64,
     /// Rises by one from frame to frame, from 1 on.
     pub number: u64,
-    /// Frames with smaller numbers are in the segments.
+    /// Frames with smaller numbers are in the segments. Only version 1 goes by this.
     pub live_from: u64,
     /// Bytes of the entries.
     pub len: u32,
@@ -299,9 +312,9 @@ mod tests {
 
     #[test]
     fn a_damaged_header_is_none() {
-        let header = Header { session: 77, part_bytes: 4096 };
+        let header = Header { session: 77, live_from: [3, 9] };
         let bytes = header.encode();
-        assert_eq!(Header::decode(&bytes), Some(header));
+        assert_eq!((Header::decode(&bytes), OldHeader::decode(&bytes)), (Some(header), None));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1;

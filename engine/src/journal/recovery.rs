@@ -1,21 +1,32 @@
 //! Restores the bytes that segments lost in a crash.
 //!
-//! Recovery does not need to know how the process ended. After a kill the segments lack at most
-//! the batches of the last moments, and after a power cut all that were not flushed.
-//! Either way the volume is flushed once, before any log is opened and before the journals are used
-//! again.
+//! Recovery does not need to know how the process ended: every live frame that is whole tells the truth,
+//! whether it was synced or not. The volume is then flushed once, before any log is opened, and the journal is
+//! removed: first its header, which ends it in one step.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
 
 use super::DIR;
-use super::frame::{Entry, HEAD_BYTES, Head, Header, NO_SESSION, PARTS, entries};
-use crate::env::{BLOCK_ALIGN, Env, File, Open, Slice, patiently};
-use crate::ids::Offset;
+use super::frame::{Header, Kind, OldHeader};
+use super::header::in_use;
+use crate::env::{BLOCK_ALIGN, Entry, Env, File, Open, patiently};
 use crate::log::Mutant;
 use crate::mutants::armed;
-use crate::segment::log_path;
+
+mod replay;
+mod scan;
+#[cfg(test)]
+mod tests;
+
+/// The suffix of an empty file that says that a journal has lost synced frames. It stays until the loss is acknowledged.
+const LOST: &str = ".lost";
+/// The kernel releases the lock of a killed process a little after its end. Recovery waits so many pauses for that.
+const LOCK_PAUSES_MAX: u32 = 200;
+const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The amount that the journals of a data directory put back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,73 +37,182 @@ pub struct Replayed {
     pub lacked_bytes: u64,
 }
 
-/// An intact frame and its position.
-struct Found {
-    head: Head,
-    pos: u64,
+impl Replayed {
+    fn add(&mut self, other: Replayed) {
+        self.bytes += other.bytes;
+        self.lacked_bytes += other.lacked_bytes;
+    }
 }
 
-/// Batches of one log.
-struct Piece<'a> {
-    segment: Offset,
-    pos: u64,
-    end: Offset,
-    bytes: &'a [u8],
+/// The result of [`recover_some`].
+#[derive(Default)]
+pub(crate) struct Outcome {
+    pub replayed: Replayed,
+    /// The journals with a damaged frame before valid ones, now or at an earlier start.
+    pub damaged: Vec<String>,
 }
 
-/// Durably restores every log in a data directory from its journal, and empties the journals. Call
-/// it once for all shards, before any log there is opened.
+impl Outcome {
+    /// Turns damage into an error, once.
+    pub(super) async fn report<E: Env>(self, env: &E, data: &Path) -> io::Result<Replayed> {
+        if self.damaged.is_empty() {
+            return Ok(self.replayed);
+        }
+        acknowledge_loss(env, data, &self.damaged).await?;
+        let why = format!(
+            "a journal in {} was damaged, and synced records may be lost. All others were restored.",
+            data.join(DIR).display()
+        );
+        Err(io::Error::new(io::ErrorKind::InvalidData, why))
+    }
+}
+
+/// Stops reporting these journals as damaged.
+pub(crate) async fn acknowledge_loss<E: Env>(
+    env: &E,
+    data: &Path,
+    journals: &[String],
+) -> io::Result<()> {
+    for name in journals {
+        env.remove_if_there(&data.join(DIR).join(format!("{name}{LOST}"))).await?;
+    }
+    Ok(())
+}
+
+/// Durably restores every log in a data directory from its journal, and removes the journals. Call
+/// it once for all shards, before any log there is opened. `mutant` is for tests.
 ///
-/// [`io::ErrorKind::StorageFull`]: there is no room for what has to be put back.
-/// [`io::ErrorKind::InvalidData`]: the header of a journal is damaged, or of another version; nothing was
-/// changed. A damaged frame cannot be told from a torn one: it ends the journal. `mutant` is for tests.
+/// | error | meaning |
+/// |---|---|
+/// | [`io::ErrorKind::StorageFull`] | there is no room for what has to be put back |
+/// | [`io::ErrorKind::ResourceBusy`] | a journal is open |
+/// | [`io::ErrorKind::InvalidData`], each time | the header of a journal is damaged, or of another version; that journal stays |
+/// | [`io::ErrorKind::InvalidData`], once | a synced frame before valid ones is damaged; all else was restored |
+///
+/// Damage to the last frame cannot be told from a torn write.
 pub async fn recover<E: Env>(env: &E, data: &Path, mutant: Option<Mutant>) -> io::Result<Replayed> {
+    recover_some(env, data, mutant, |_| true).await?.report(env, data).await
+}
+
+/// The same for the journals whose name is `chosen`.
+pub(crate) async fn recover_some<E: Env>(
+    env: &E,
+    data: &Path,
+    mutant: Option<Mutant>,
+    chosen: impl Fn(&str) -> bool,
+) -> io::Result<Outcome> {
     let dir = data.join(DIR);
-    let found = match env.list(&dir).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Replayed::default()),
+    let mut files = match env.list(&dir).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Outcome::default()),
         found => found?,
     };
     env.add_volume(data).await?;
-    let (mut replayed, mut open) = (Replayed::default(), Vec::new());
-    for entry in found.into_iter().filter(|entry| !entry.is_dir) {
-        let path = dir.join(&entry.name);
-        let file = env.open_file(&path, Open::Write).await?;
-        let head = file.read_at(0, BLOCK_ALIGN).await?;
-        let header = match Header::decode(&head) {
-            Some(header) if header.is_sane(entry.len) => header,
-            // The header is written last: the process ended while creating this journal.
-            None if head.iter().all(|byte| *byte == 0) => {
-                env.remove(&path).await?;
-                continue;
-            }
-            _ => return Err(unreadable(&path)),
-        };
-        let frames = live_frames::<E>(&file, header, mutant).await?;
-        let mut bodies = Vec::with_capacity(frames.len());
-        for frame in &frames {
-            let read = file.read_at(frame.pos, frame.head.size()).await?;
-            bodies.push(read);
-            env.turn().await;
+    // A killed process may have removed a header, which must not come back without its parts.
+    env.sync_dir(&dir).await?;
+    files.retain(|file| !file.is_dir && chosen(journal_of(file)));
+    let mut outcome = Outcome::default();
+    for name in BTreeSet::from_iter(files.iter().map(journal_of)) {
+        let own = Vec::from_iter(files.iter().filter(|file| journal_of(file) == name));
+        let mut is_damaged = own.iter().any(|file| file.name.ends_with(LOST));
+        if let Some(header) = own.iter().find(|file| file.name == name) {
+            let journal = Unreplayed { env, data, header, files: &own, mutant };
+            is_damaged |= Box::pin(journal.recover(&mut outcome.replayed)).await?;
         }
-        let each = bodies.iter().zip(&frames).filter_map(|(read, frame)| match armed(mutant) {
-            Some(Mutant::ReplayTorn) => read.get(HEAD_BYTES..),
-            _ => frame.head.body(read),
-        });
-        let one = replay(env, data, each.flat_map(entries)).await?;
-        replayed.bytes += one.bytes;
-        replayed.lacked_bytes += one.lacked_bytes;
-        open.push((file, header));
+        outcome.damaged.extend(is_damaged.then(|| name.to_owned()));
+        if !matches!(armed(mutant), Some(Mutant::ReplayTwice | Mutant::ReviveJournal)) {
+            for part in own.iter().filter(|file| file.name != name && !file.name.ends_with(LOST)) {
+                env.remove_if_there(&dir.join(&part.name)).await?;
+            }
+        }
     }
-    if replayed.bytes > 0 {
-        env.sync_volume(data).await?;
+    if !files.is_empty() {
+        env.sync_dir(&dir).await?;
     }
-    for (file, header) in open {
-        // A journal that no shard opens, after their number was lowered, comes here at every start.
-        let revives = armed(mutant) == Some(Mutant::ReviveJournal);
-        let session = if revives { !header.session } else { NO_SESSION };
-        file.write_synced(Header { session, ..header }.encode(), 0).await?;
+    Ok(outcome)
+}
+
+/// The name of the journal that a file belongs to.
+fn journal_of(file: &Entry) -> &str {
+    file.name.split_once('.').map_or(&file.name, |(name, _)| name)
+}
+
+/// A journal that has a header file.
+struct Unreplayed<'a, E: Env> {
+    env: &'a E,
+    data: &'a Path,
+    header: &'a Entry,
+    files: &'a [&'a Entry],
+    mutant: Option<Mutant>,
+}
+
+impl<E: Env> Unreplayed<'_, E> {
+    /// Replays it and removes its header, durably. Returns whether it was damaged.
+    async fn recover(&self, total: &mut Replayed) -> io::Result<bool> {
+        let Unreplayed { env, data, mutant, .. } = *self;
+        let dir = data.join(DIR);
+        let path = dir.join(&self.header.name);
+        let file = Rc::new(self.lock(&path).await?);
+        let head = file.read_at(0, BLOCK_ALIGN).await?;
+        let (mut replayed, mut missing) = (Replayed::default(), 0);
+        if let Some(header) = Header::decode(&head) {
+            for kind in Kind::BOTH {
+                let prefix = kind.prefix(&self.header.name);
+                let parts = self.files.iter().filter(|file| file.name.starts_with(&prefix));
+                let parts = Vec::from_iter(parts.map(|part| (dir.join(&part.name), part.len)));
+                let found = scan::parts(env, header, kind, &parts, mutant).await?;
+                // A power cut takes any of the buffered frames.
+                if kind == Kind::Synced && armed(mutant) != Some(Mutant::DamageAsTorn) {
+                    missing = found.missing_from(header.live_from[kind as usize]);
+                }
+                replayed.add(replay::run(env, data, &found).await?);
+            }
+        } else if let Some(old) = OldHeader::decode(&head).filter(|it| it.fits(self.header.len)) {
+            let found = scan::version_1::<E>(&file, old).await?;
+            replayed = replay::run(env, data, &found).await?;
+        } else if head.iter().any(|byte| *byte != 0) || self.has_parts() {
+            // A header of zeros means that the process ended while creating this journal, before any part.
+            return Err(unreadable(&path));
+        }
+        if missing > 0 {
+            tracing::error!(journal = %path.display(), frames = missing,
+                "the journal is damaged, and synced records may be lost");
+            match env
+                .open_file(&dir.join(format!("{}{LOST}", self.header.name)), Open::Create)
+                .await
+            {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                marker => drop(marker?),
+            }
+            env.sync_dir(&dir).await?;
+        }
+        if replayed.bytes > 0 {
+            env.sync_volume(data).await?;
+            // See the checkpointer: the killed process may have left direct writes in the device's cache.
+            file.sync_first().await.map_err(io::Error::other)?;
+        }
+        if armed(mutant) != Some(Mutant::ReviveJournal) {
+            env.remove(&path).await?;
+            env.sync_dir(&dir).await?;
+        }
+        total.add(replayed);
+        Ok(missing > 0)
     }
-    Ok(replayed)
+
+    fn has_parts(&self) -> bool {
+        let prefixes = Kind::BOTH.map(|kind| kind.prefix(&self.header.name));
+        self.files.iter().any(|file| prefixes.iter().any(|prefix| file.name.starts_with(prefix)))
+    }
+
+    async fn lock(&self, path: &Path) -> io::Result<E::File> {
+        let file = patiently(self.env, || self.env.open_file(path, Open::Write)).await?;
+        for _ in 0..LOCK_PAUSES_MAX {
+            if file.try_lock() {
+                return Ok(file);
+            }
+            self.env.sleep_until(self.env.now().after(LOCK_PAUSE)).await;
+        }
+        Err(in_use(path))
+    }
 }
 
 /// An unreadable journal must not be discarded: after a crash it may hold the only copy of
@@ -104,191 +224,4 @@ fn unreadable(path: &Path) -> io::Error {
         path.display()
     );
     io::Error::new(io::ErrorKind::InvalidData, why)
-}
-
-impl Header {
-    fn is_sane(&self, len: u64) -> bool {
-        let parts = self.part_bytes.checked_mul(PARTS as u64);
-        let fits = parts.and_then(|parts| parts.checked_add(BLOCK_ALIGN as u64)) == Some(len);
-        fits && self.part_bytes.is_multiple_of(BLOCK_ALIGN as u64)
-    }
-}
-
-/// The frames whose batches may not be in the segments yet, in order.
-async fn live_frames<E: Env>(
-    file: &E::File,
-    header: Header,
-    mutant: Option<Mutant>,
-) -> io::Result<Vec<Found>> {
-    let mut parts = Vec::new();
-    for part in 0..PARTS as u64 {
-        let from = BLOCK_ALIGN as u64 + part * header.part_bytes;
-        let frames = frames_of::<E>(file, header, from, mutant).await?;
-        parts.extend(frames.first().map(|first| first.head.number).map(|first| (first, frames)));
-    }
-    parts.sort_by_key(|(first, _)| *first);
-    let mut frames: Vec<Found> = Vec::new();
-    for (_, part) in parts {
-        // A gap means that the earlier frames were partly overwritten.
-        if frames.last().is_some_and(|last| last.head.number + 1 != part[0].head.number) {
-            frames.clear();
-        }
-        frames.extend(part);
-    }
-    let live_from = frames.last().map_or(0, |last| last.head.live_from);
-    frames.retain(|frame| frame.head.number >= live_from);
-    Ok(frames)
-}
-
-/// The whole frames that follow each other from the start of a part.
-async fn frames_of<E: Env>(
-    file: &E::File,
-    header: Header,
-    from: u64,
-    mutant: Option<Mutant>,
-) -> io::Result<Vec<Found>> {
-    let mut frames: Vec<Found> = Vec::new();
-    let (mut pos, end) = (from, from + header.part_bytes);
-    while pos + BLOCK_ALIGN as u64 <= end {
-        let first = file.read_at(pos, BLOCK_ALIGN).await?;
-        let next = frames.last().map(|last| last.head.number + 1);
-        let head = Head::peek(&first).filter(|head| {
-            let fits = pos + head.size().next_multiple_of(BLOCK_ALIGN) as u64 <= end;
-            fits && head.session == header.session && next.is_none_or(|next| next == head.number)
-        });
-        let Some(head) = head else { break };
-        let whole = match head.size() <= first.len() {
-            true => head.body(&first).is_some(),
-            false => head.body(&file.read_at(pos, head.size()).await?).is_some(),
-        };
-        if !whole && armed(mutant) != Some(Mutant::ReplayTorn) {
-            break;
-        }
-        frames.push(Found { head, pos });
-        pos += head.size().next_multiple_of(BLOCK_ALIGN) as u64;
-    }
-    Ok(frames)
-}
-
-/// Replays the entries into the logs.
-async fn replay<'a, E: Env>(
-    env: &E,
-    data: &Path,
-    entries: impl Iterator<Item = (&'a str, Entry<'a>)>,
-) -> io::Result<Replayed> {
-    let mut logs: BTreeMap<&str, Vec<Piece<'a>>> = BTreeMap::new();
-    for (name, entry) in entries {
-        let pieces = logs.entry(name).or_default();
-        match entry {
-            Entry::Put { segment, pos, end, bytes } => {
-                pieces.push(Piece { segment, pos, end, bytes });
-            }
-            Entry::Forget { below } => pieces.retain(|piece| piece.end > below),
-        }
-    }
-    let mut replayed = Replayed::default();
-    for (name, pieces) in logs {
-        let dir = data.join(name);
-        replayed.bytes += pieces.iter().map(|piece| piece.bytes.len() as u64).sum::<u64>();
-        for of_segment in pieces.chunk_by(|a, b| a.segment == b.segment) {
-            let path = log_path(&dir, of_segment[0].segment);
-            let file = match patiently(env, || env.open_file(&path, Open::Write)).await {
-                // The segment was deleted, or its name was not durable and its batches were never
-                // reported as synced.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                file => file?,
-            };
-            // Consecutive pieces take one read and one write.
-            for run in of_segment.chunk_by(|a, b| a.pos + a.bytes.len() as u64 == b.pos) {
-                let bytes = Vec::from_iter(run.iter().map(|piece| piece.bytes)).concat();
-                let found = file.read_at(run[0].pos, bytes.len()).await?;
-                let start = |piece: &Piece<'_>| (piece.pos - run[0].pos) as usize;
-                let is_there = |it: &Piece<'_>| {
-                    found.get(start(it)..).is_some_and(|rest| rest.starts_with(it.bytes))
-                };
-                let lacked = Vec::from_iter(run.iter().filter(|piece| !is_there(piece)));
-                if let Some(first) = lacked.first() {
-                    replayed.lacked_bytes +=
-                        lacked.iter().map(|it| it.bytes.len() as u64).sum::<u64>();
-                    let rest = start(first)..bytes.len();
-                    file.write_at(Slice::from(bytes).part(rest), first.pos).await?;
-                }
-                env.turn().await;
-            }
-            if !env.is_volume_sync_reliable(data) {
-                file.sync().await.map_err(io::Error::other)?;
-            }
-        }
-    }
-    Ok(replayed)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::env::sim::Sim;
-    use crate::journal::frame::{begin_entry, entry_bytes};
-    use crate::journal::{Journal, Limits};
-    use crate::log::Disk;
-
-    /// The bytes that each of five recoveries finds in a journal with one entry, which nobody opens again.
-    fn replays(mutant: Option<Mutant>) -> Vec<u64> {
-        let sim = Sim::new(1);
-        let node = sim.node();
-        let env = node.env();
-        node.run(async {
-            let data = Path::new("/data");
-            let limits = Limits { part_bytes: 1 << 16, ..Limits::default() };
-            let journal = Journal::open(&env, data, 3, &Disk::default(), limits).await.unwrap();
-            journal.close().await.unwrap();
-            let file = env.open(Path::new("/data/journal/3"), Open::Write).unwrap();
-            let header = Header::decode(&file.read_at(0, BLOCK_ALIGN).await.unwrap()).unwrap();
-            let mut frame = vec![0; BLOCK_ALIGN];
-            let put =
-                Entry::Put { segment: Offset::ZERO, pos: 0, end: Offset::new(1), bytes: &[0; 3] };
-            begin_entry(&mut frame[HEAD_BYTES..], "t/0", &put, 3);
-            let len = entry_bytes("t/0", 3) as u32;
-            Head { session: header.session, number: 9, live_from: 9, len }.seal(&mut frame);
-            file.put(&frame, BLOCK_ALIGN as u64).unwrap();
-            let mut found = Vec::new();
-            for _ in 0..5 {
-                found.push(recover(&env, data, mutant).await.unwrap().bytes);
-            }
-            found
-        })
-        .expect("nobody ends the node")
-    }
-
-    #[test]
-    fn a_journal_without_a_shard_is_replayed_once() {
-        assert_eq!(replays(None), [3, 0, 0, 0, 0]);
-        assert_eq!(replays(Some(Mutant::ReviveJournal)), [3, 0, 3, 0, 3]);
-    }
-
-    #[test]
-    fn a_journal_that_is_not_understood_stays_where_it_is() {
-        let sim = Sim::new(1);
-        let node = sim.node();
-        let env = node.env();
-        node.run(async {
-            let (data, path) = (Path::new("/data"), Path::new("/data/journal/0"));
-            let limits = Limits { part_bytes: 1 << 16, ..Limits::default() };
-            let journal = Journal::open(&env, data, 0, &Disk::default(), limits).await.unwrap();
-            journal.close().await.unwrap();
-            assert_eq!(recover(&env, data, None).await.unwrap(), Replayed::default());
-            let file = env.open(path, Open::Write).unwrap();
-            let mut header = file.read_at(0, BLOCK_ALIGN).await.unwrap().to_vec();
-            header[4] += 1;
-            file.put(&header, 0).unwrap();
-            for _ in 0..2 {
-                let refused = recover(&env, data, None).await.unwrap_err();
-                assert_eq!(refused.kind(), io::ErrorKind::InvalidData, "{refused}");
-            }
-            // A journal that was being created when the process ended has no header.
-            file.put(&[0; BLOCK_ALIGN], 0).unwrap();
-            recover(&env, data, None).await.unwrap();
-            env.open(path, Open::Read).map(drop).expect_err("it is gone");
-        })
-        .expect("nobody ends the node");
-    }
 }

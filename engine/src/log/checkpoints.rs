@@ -14,6 +14,9 @@ use crate::ids::Offset;
 use crate::producers::Producers;
 use crate::wait::Turn;
 
+/// A checkpoint waits for the high watermark until so many times [`Bounds::checkpoint_bytes`](super::Bounds) are appended.
+const HELD_INTERVALS_MAX: u64 = 4;
+
 /// The state of a log's checkpoints.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct CheckpointState {
@@ -72,7 +75,19 @@ impl<E: Env> Inner<E> {
     /// Whether a checkpoint is due after this many bytes have been put.
     pub(super) fn checkpoint_due(&self, put_bytes: u64) -> bool {
         let since = put_bytes as i64 - self.checkpoint.get().put_bytes;
-        since >= self.shared.bounds.checkpoint_bytes as i64 && self.checkpoint_turns.is_free()
+        since >= self.shared.bounds.checkpoint_bytes as i64
+            && self.checkpoint_turns.is_free()
+            && !self.is_checkpoint_held()
+    }
+
+    /// Whether the older checkpoint should stay, because the newer one is above the high watermark. A truncation
+    /// rebuilds the producers from a checkpoint below its cut, and without one from the whole log.
+    pub(super) fn is_checkpoint_held(&self) -> bool {
+        let (newest, committed) = (self.checkpoint.get(), self.committed.get());
+        let since = self.state.borrow().put_bytes as i64 - newest.put_bytes;
+        let held_bytes = HELD_INTERVALS_MAX.saturating_mul(self.shared.bounds.checkpoint_bytes);
+        // Nobody tells the high watermark of a log without replicas.
+        committed > Offset::ZERO && newest.end > committed && since.unsigned_abs() < held_bytes
     }
 
     /// Writes a checkpoint of everything appended so far, for recovery to start from. Waits for its
@@ -224,9 +239,7 @@ impl<E: Env> Inner<E> {
             state.segments.iter().rfind(|s| s.base == base).cloned()
         };
         let Some(segment) = segment else { return };
-        if let Err(error) = self.save_index(&segment, checkpoint.position).await {
-            tracing::debug!(dir = %self.dir.display(), %error, "the index was not saved");
-        }
+        self.save_index(&segment, checkpoint.position).await;
     }
 
     /// Rebuilds the producer state at `end`, up to which the log is written: from the last
@@ -240,6 +253,9 @@ impl<E: Env> Inner<E> {
             let segments: Vec<_> = state.segments.iter().cloned().collect();
             (state.config.producer_limits(), segments)
         };
+        let resume = checkpoint
+            .as_ref()
+            .map(|c| (Offset::new(c.segment), c.position, Offset::new(c.offset)));
         let mut producers = checkpoint
             // The older slot may be from before a deletion, which has taken its transactions' markers.
             .filter(|c| c.offset >= segments[0].base.value())
@@ -251,7 +267,12 @@ impl<E: Env> Inner<E> {
                 continue;
             }
             self.patiently(async || self.file_to_read(segment).await).await?;
-            let mut walk = self.in_turns(self.walk(segment, 0, segment.base).await?);
+            // Compaction may have rewritten the segment since the checkpoint.
+            let is_intact = self.state.borrow().holes.below <= segment.base;
+            let resume =
+                resume.filter(|it| is_intact && (it.0, it.2) == (segment.base, producers.end()));
+            let (pos, from) = resume.map_or((0, segment.base), |(_, pos, offset)| (pos, offset));
+            let mut walk = self.in_turns(self.walk(segment, pos, from).await?);
             while walk.at() < end
                 && let Some(found) = self.step(&mut walk).await?
             {

@@ -580,9 +580,7 @@ impl<E: Env> Round<'_, E> {
             return Err(CompactError::Interrupted);
         }
         for new in new {
-            if let Err(error) = log.save_index(&new, new.size.get()).await {
-                tracing::debug!(dir = %log.dir.display(), %error, "the index was not saved");
-            }
+            log.save_index(&new, new.size.get()).await;
         }
         Ok(())
     }

@@ -161,7 +161,7 @@ impl Disk {
     }
 
     /// Makes the next write look at the free space: a file has been created.
-    pub(super) fn look_again(&self) {
+    pub(crate) fn look_again(&self) {
         self.0.unchecked.set(0);
     }
 

@@ -14,7 +14,7 @@ use std::io;
 use std::rc::{Rc, Weak};
 
 use super::{Inner, Log};
-use crate::env::{Env, Open, Queue};
+use crate::env::{Env, File, Open, Queue};
 use crate::segment::Segment;
 use crate::wait::Turns;
 
@@ -154,13 +154,19 @@ impl<E: Env> Inner<E> {
     /// A segment's file, for a read. It closes the one that was opened for reading longest ago, whose
     /// readers keep the file.
     pub(super) async fn file_to_read(&self, segment: &Rc<Segment<E>>) -> io::Result<Rc<E::File>> {
-        if !segment.is_open() {
+        let is_new = !segment.is_open();
+        if is_new {
             let mut read = self.shared.files.read.borrow_mut();
             read.push_back(Rc::downgrade(segment));
             if read.len() > self.shared.bounds.old_files_max {
                 read.pop_front().and_then(|oldest| oldest.upgrade()).inspect(|it| it.close());
             }
         }
-        segment.file(&self.env, &self.dir).await
+        let file = segment.file(&self.env, &self.dir).await?;
+        if is_new && self.is_direct() && !segment.finished.get() {
+            // The kernel would cache the zeros behind the batches.
+            file.disable_read_ahead();
+        }
+        Ok(file)
     }
 }

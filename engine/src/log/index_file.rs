@@ -2,6 +2,7 @@
 //! and never trusted: a missing, torn or foreign file only means that the segment is walked again.
 
 use std::io;
+use std::path::Path;
 use std::rc::Rc;
 
 use super::disk::BLOCK_BYTES;
@@ -9,9 +10,10 @@ use super::read::Walk;
 use super::{Inner, Mutant, ReadError};
 use crate::env::{Env, File, Open, Queue};
 use crate::ids::Offset;
-use crate::segment::index::{INTERVAL_BYTES_MAX, Index};
+use crate::segment::index::{INTERVAL_BYTES_MAX, Index, Saved, Summary};
 use crate::segment::markers::Ended;
 use crate::segment::{Segment, index_path};
+use crate::time::Timestamp;
 use crate::wait::Turns;
 
 /// A scan gives up its turn and its memory after so many bytes. A batch that is longer counts as long.
@@ -33,37 +35,121 @@ impl Default for Scans {
     }
 }
 
+/// The summary at the end of a segment's index file, if it is of a segment of `size` bytes.
+pub(super) async fn read_summary<E: Env>(
+    env: &E,
+    dir: &Path,
+    base: Offset,
+    size: u64,
+) -> Option<Summary> {
+    let file = env.open_file(&index_path(dir, base), Open::Read).await.ok()?;
+    let pos = file.size().await.ok()?.checked_sub(Summary::BYTES as u64)?;
+    let bytes = file.read_at(pos, Summary::BYTES).await.ok()?;
+    Summary::decode(&bytes, base).filter(|summary| summary.size == size)
+}
+
 impl<E: Env> Inner<E> {
-    /// Writes the segment's index beside it, as far as the first `synced` bytes go, if it is known.
-    /// An index takes nothing of the volume's reserve.
-    pub(super) async fn save_index(&self, segment: &Segment<E>, synced: u64) -> io::Result<()> {
-        let index = match &*segment.index.borrow() {
-            _ if segment.replaced.get() => None,
-            Some(index) => index.save(segment.base, synced),
-            None => None,
+    /// Adds to the segment's index file the entries of its first `synced` bytes, as far as they are known, and
+    /// the summary of a finished segment. A failure is only logged.
+    pub(super) async fn save_index(&self, segment: &Segment<E>, synced: u64) {
+        if segment.replaced.get() || segment.is_saving.replace(true) {
+            return;
+        }
+        let saved = self.append_to_index_file(segment, synced).await;
+        segment.is_saving.set(false);
+        let saved = saved.unwrap_or_else(|error| {
+            tracing::debug!(dir = %self.dir.display(), %error, "the index was not saved");
+            Some(Saved::default())
+        });
+        if let (Some(index), Some(saved)) = (&mut *segment.index.borrow_mut(), saved) {
+            index.set_saved(saved);
+        }
+    }
+
+    /// Returns the file's new state, if it has changed. An index takes nothing of the volume's reserve.
+    async fn append_to_index_file(
+        &self,
+        segment: &Segment<E>,
+        synced: u64,
+    ) -> io::Result<Option<Saved>> {
+        let (before, block) = match &*segment.index.borrow() {
+            Some(index) => (index.saved(), index.block(segment.base, index.saved(), synced)),
+            None => return Ok(None),
         };
-        let Some(bytes) = index else { return Ok(()) };
+        let (mut bytes, saved) = block.unwrap_or((Vec::new(), before));
+        let summary = self.summarize(segment);
+        // A segment that is too short for an entry is read as quickly as a summary.
+        bytes.extend(
+            summary.filter(|_| saved.bytes > 0).iter().flat_map(|it| it.encode(segment.base)),
+        );
         let (disk, len) = (&self.shared.disk, (bytes.len() as u64).next_multiple_of(BLOCK_BYTES));
         let is_full = || disk.free_bytes(100).is_some_and(|free| free < len);
-        if is_full() {
-            return Ok(());
+        if bytes.is_empty() || is_full() {
+            return Ok(None);
         }
         let path = index_path(&self.dir, segment.base);
-        self.env.remove_if_there(&path).await?;
+        if before.bytes == 0 {
+            self.env.remove_if_there(&path).await?;
+        }
         // Thousands of logs may be here at once, and each takes an inode.
         if is_full() || !self.has_segment(segment) {
-            return Ok(());
+            return Ok(None);
         }
-        let file = self.env.open_file(&path, Open::Create).await?;
+        let how = if before.bytes == 0 { Open::Create } else { Open::Write };
+        let file = self.env.open_file(&path, how).await?;
         disk.look_again();
         if !self.has_segment(segment) {
-            return self.env.remove_if_there(&path).await;
+            return self.env.remove_if_there(&path).await.map(|()| None);
         }
-        if disk.has_room(&file, &self.dir, len, 100) {
-            file.write_at(bytes, 0).await
-        } else {
-            Ok(())
+        if !disk.has_room(&file, &self.dir, len, 100) {
+            return Err(io::ErrorKind::StorageFull.into());
         }
+        if summary.is_some() && before.bytes > 0 {
+            // The summary is found at the end of the file.
+            file.resize(before.bytes).await?;
+        }
+        file.write_at(bytes, before.bytes).await.map(|()| Some(saved))
+    }
+
+    /// The summary of a finished segment whose index is complete. The segment keeps its timestamp.
+    fn summarize(&self, segment: &Segment<E>) -> Option<Summary> {
+        let index = segment.index.borrow();
+        let index = index.as_ref().filter(|_| segment.finished.get() && segment.is_indexed())?;
+        segment.max_timestamp.set(index.max_timestamp());
+        let end = self.segment_after(Some(segment.base), segment.base)?.base;
+        Some(Summary { size: segment.size.get(), end, max_timestamp: index.max_timestamp()? })
+    }
+
+    /// A number of a segment's leading bytes, and their largest batch timestamp. Those are all its bytes, unless
+    /// it grows meanwhile. A finished segment's index is loaded for this only if its file has no summary yet.
+    pub(super) async fn max_timestamp(
+        &self,
+        segment: &Rc<Segment<E>>,
+    ) -> Result<(u64, Option<Timestamp>), ReadError> {
+        let (size, is_finished) = (segment.size.get(), segment.finished.get());
+        if is_finished && segment.max_timestamp.get().is_none() && !segment.replaced.get() {
+            let summary = read_summary(&self.env, &self.dir, segment.base, size).await;
+            segment
+                .max_timestamp
+                .set(summary.filter(|_| !segment.replaced.get()).map(|it| it.max_timestamp));
+        }
+        if let Some(known) = segment.max_timestamp.get() {
+            return Ok((size, Some(known)));
+        }
+        self.ensure_index(segment).await?;
+        let max = segment.index.borrow().as_ref().and_then(Index::max_timestamp);
+        let known = segment.indexed.get();
+        if is_finished && self.summarize(segment).is_some() {
+            // In a turn: a truncation must not find an index file that comes after its removal.
+            let (log, segment) = (self.strong(), segment.clone());
+            self.start(Queue::Background, async move {
+                let _turn = log.checkpoint_turns.take().await;
+                if log.ensure_works().is_ok() && log.has_segment(&segment) {
+                    log.save_index(&segment, size).await;
+                }
+            });
+        }
+        Ok((known, max))
     }
 
     /// Whether the file of the segment's name is still this segment.
@@ -86,7 +172,7 @@ impl<E: Env> Inner<E> {
         let len = usize::try_from(file.size().await.ok()?).ok()?;
         let bytes = file.read_at(0, len).await.ok()?;
         let trust = self.shared.bounds.has(Mutant::TrustIndex);
-        Index::load(&bytes, segment.base, segment.size.get(), self.interval(), trust)
+        Index::load_blocks(&bytes, segment.base, segment.size.get(), self.interval(), trust)
     }
 
     /// Brings a segment's index up to date. One task at a time does so: each would hold an index and a

@@ -1,4 +1,4 @@
-//! Reading a log: whole checked batches out of a segment's tail or its page cache, or from the device
+//! Reading a log: whole checked batches out of the cache or the page cache, or from the device
 //! where neither has them. A slice keeps alive what it points into.
 
 use std::io;
@@ -8,12 +8,17 @@ use super::cursor::{Cursor, Found, Source, Step};
 use super::holes::Holes;
 use super::{Inner, Log, Mutant};
 use crate::batch::{Header, RecordFault};
-use crate::env::{Env, Slice};
+use crate::env::{BLOCK_ALIGN, Env, File, Slice};
 use crate::ids::Offset;
 use crate::segment::Segment;
 
 /// Longest batch that a short read passes on the way to its offset, in bytes. The index leads past longer ones.
 const SKIPPED_BYTES_MAX: usize = crate::segment::index::INTERVAL_BYTES_MAX as usize;
+
+/// A reader that takes at least so many bytes from a file is likely to go on, so the next are read ahead …
+const SEQUENTIAL_BYTES_MIN: usize = 32 << 10;
+/// … eight times as many, and at most so many.
+const READ_AHEAD_BYTES_MAX: u64 = 8 << 20;
 
 /// The result of a read: whole batches in offset order. The first may begin before the requested
 /// offset (clients skip ahead). None reaches the bound.
@@ -29,7 +34,7 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    fn empty(at: Offset) -> Chunk {
+    pub(super) fn empty(at: Offset) -> Chunk {
         Chunk { slices: Vec::new(), bytes: 0, next: at, changes: (0, 0) }
     }
 
@@ -116,6 +121,10 @@ impl<E: Env> Log<E> {
     /// checked its header, and after `None` a read has the batch or the error.
     pub async fn batch_bytes(&self, from: Offset) -> Option<usize> {
         let segment = self.0.segment_after(None, from)?;
+        if segment.tail.borrow().has(from) {
+            let (range, _) = segment.tail.borrow().batches(from).next()?;
+            return Some((range.end - range.start) as usize);
+        }
         let mut walk = self.0.enter(&segment, from, 0).await.ok()?;
         loop {
             let header = match &walk.ahead {
@@ -211,14 +220,52 @@ impl<E: Env> Inner<E> {
         limit: Limit,
         chunk: &mut Chunk,
     ) -> Result<bool, ReadError> {
-        if let Some((slice, next)) = segment.tail.borrow().read(from, limit) {
-            if !slice.is_empty() {
-                chunk.push(slice, next);
-            }
+        if self.read_cached(segment, from, limit, chunk) {
             return Ok(true);
         }
-        // Boxed: a read of the tail would carry its memory otherwise.
-        Box::pin(self.read_file(segment, from, limit, chunk)).await
+        // Boxed: a read of the cache would carry its memory otherwise.
+        let read = Box::pin(self.read_file(segment, from, limit, chunk)).await;
+        self.on_missed(chunk.bytes as u64);
+        read
+    }
+
+    /// The same from the cache; says whether that has the batch that holds `from`.
+    pub(super) fn read_cached(
+        &self,
+        segment: &Segment<E>,
+        from: Offset,
+        limit: Limit,
+        chunk: &mut Chunk,
+    ) -> bool {
+        let tail = segment.tail.borrow();
+        let Some(journal) = self.shared.journal().filter(|_| tail.has(from)) else { return false };
+        tail.read(from, limit, |slice, next| chunk.push(slice, next));
+        if !journal.writeback().cache.on_hit(chunk.bytes) {
+            chunk.slices.iter_mut().for_each(|slice| *slice = slice.to_vec().into());
+        }
+        true
+    }
+
+    /// Counts bytes that a reader has got from a file.
+    pub(super) fn on_missed(&self, bytes: u64) {
+        self.shared.journal().inspect(|it| it.writeback().cache.on_miss(bytes));
+    }
+
+    /// Starts reading behind a reader that has taken `bytes` up to `pos`, but no block that may still change.
+    fn read_ahead(&self, segment: &Segment<E>, pos: u64, bytes: usize) {
+        let Some(file) = segment.open_file().filter(|_| bytes >= SEQUENTIAL_BYTES_MIN) else {
+            return;
+        };
+        let window = (8 * bytes as u64).min(READ_AHEAD_BYTES_MAX);
+        let stable = segment.tail.borrow().start().unwrap_or(segment.size.get());
+        let end = (pos + window).min(stable - stable % BLOCK_ALIGN as u64);
+        let from = Some(segment.prefetched.get()).filter(|at| (pos..=pos + window).contains(at));
+        let from = from.unwrap_or(pos);
+        if from < end && from <= pos + window / 2 {
+            let end = end.min(from + window / 2);
+            file.prefetch(from..end);
+            segment.prefetched.set(end);
+        }
     }
 
     async fn read_file(
@@ -230,6 +277,18 @@ impl<E: Env> Inner<E> {
     ) -> Result<bool, ReadError> {
         let want = limit.bytes_max.saturating_add(self.interval() as usize);
         let mut walk = self.enter(segment, from, want).await?;
+        let read = self.read_batches(&mut walk, from, limit, chunk).await;
+        self.read_ahead(segment, walk.pos(), chunk.bytes);
+        read
+    }
+
+    async fn read_batches(
+        &self,
+        walk: &mut Walk<E>,
+        from: Offset,
+        limit: Limit,
+        chunk: &mut Chunk,
+    ) -> Result<bool, ReadError> {
         loop {
             // More than half of the limit is enough: another read for the rest would fetch much
             // that does not fit.
@@ -245,7 +304,7 @@ impl<E: Env> Inner<E> {
                     _ => return Ok(true),
                 }
             }
-            let found = match self.step(&mut walk).await {
+            let found = match self.step(walk).await {
                 Ok(Some(found)) => found,
                 Ok(None) => return Ok(false),
                 // The batches before the damage are served.
@@ -253,7 +312,7 @@ impl<E: Env> Inner<E> {
                 Err(error) => return Err(error),
             };
             let (last, len) = (found.batch().last_offset(), found.range.len());
-            segment.checked.on_read(found.pos..found.pos + len as u64);
+            walk.segment.checked.on_read(found.pos..found.pos + len as u64);
             if last < from {
                 self.env.turn().await;
                 continue;
@@ -351,8 +410,7 @@ impl<E: Env> Inner<E> {
         if !segment.is_uncreated.get() {
             return Ok(Source::Segment(self.file_to_read(segment).await?, segment.clone()));
         }
-        let mut all = Vec::new();
-        segment.tail.borrow().copy(0..segment.size.get(), &mut all);
+        let all = Vec::from_iter(segment.tail.borrow().bytes(0..segment.size.get())).concat();
         Ok(Source::Memory(all.into()))
     }
 

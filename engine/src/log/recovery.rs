@@ -3,7 +3,7 @@
 //! The journal has already been replayed ([`crate::journal::recover`]). Only the data after the
 //! last checkpoint is scanned. Three things can end the scan:
 //!
-//! * **The end** of the last segment.
+//! * **The end** of the last segment, or the zeros that a direct write has left behind it.
 //! * **A torn tail**: bytes that never became durable because power was lost during the last
 //!   writes. It is cut and reported, with the segments that were begun behind it; nothing that was
 //!   promised was in it.
@@ -187,6 +187,10 @@ impl<E: Env> Log<E> {
         shared: &Shared<E>,
         expected: Option<Expected>,
     ) -> Result<(Log<E>, Recovered), OpenError> {
+        let name = shared.journal().and_then(|journal| journal.name_of(dir));
+        if let Some((journal, name)) = shared.journal().zip(name.as_ref()) {
+            journal.write_out(name).await;
+        }
         let (entries, slots) = match env.list(dir).await {
             Ok(entries) => (entries, Checkpoint::read(env, dir, identity).await?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => (Vec::new(), Slots::default()),
@@ -209,7 +213,6 @@ impl<E: Env> Log<E> {
             // Also when it exists: the crash may have come before its entry was durable.
             make_dir(env, dir, shared.bounds).await?;
         }
-        let name = shared.journal().and_then(|journal| journal.name_of(dir));
         if let (true, Some(journal), Some(name)) = (is_new, shared.journal(), &name) {
             // Another log may have used this directory. Once there is a segment, a replay would write to it.
             journal.forget(name, Offset::MAX).await?;
@@ -241,6 +244,9 @@ impl<E: Env> Log<E> {
             Box::pin(audit.check_segments(&Vec::from_iter(files))).await?;
         }
         scan.run(checkpoint.as_ref()).await?;
+        if !shared.bounds.has(Mutant::KeepPadding) {
+            Box::pin(scan.trim_padding(&audit)).await?;
+        }
         if let Some(facts) = facts {
             scan.remember_epochs(&facts.epochs);
         }
@@ -274,7 +280,7 @@ impl<E: Env> Log<E> {
             dir: dir.to_owned(),
             identity,
             shared: shared.clone(),
-            place: name.map(|name| Rc::new(Place { name, log: me.clone() })),
+            place: name.map(|name| Rc::new(Place::new(name, me.clone()))),
             state: state.into(),
             flushed: Watch::new(0),
             checkpoint: checkpoint.into(),
@@ -382,6 +388,19 @@ impl<'a, E: Env> Scan<'a, E> {
         }
         self.start = self.segments[0].base.max(self.start);
         self.epochs.delete_before(self.start);
+        Ok(())
+    }
+
+    /// Cuts the zeros off the segments before the scanned ones. A crash may have undone their trimming.
+    async fn trim_padding(&self, audit: &Audit<'_, E>) -> io::Result<()> {
+        for (segment, next) in self.segments.iter().zip(self.segments.iter().skip(1)) {
+            let file = SegmentFile { base: segment.base, len: segment.size.get() };
+            if let Some(size) = audit.unpadded_len(file, next.base).await? {
+                segment.file(self.env, self.dir).await?.resize(size).await?;
+                segment.size.set(size);
+                segment.close();
+            }
+        }
         Ok(())
     }
 
@@ -617,10 +636,8 @@ impl<'a, E: Env> Scan<'a, E> {
         self.recovered.case = Some(case);
         let cuts = self.bounds.has(Mutant::CutDamage);
         match action {
-            Action::Trim => {
-                self.announce_cut().await?;
-                Ok(file.resize(self.pos).await?)
-            }
+            // If a crash undoes this, the next opening finds the same zeros.
+            Action::Trim => Ok(file.resize(self.pos).await?),
             Action::Refuse if !cuts => Err(self.damaged(segment, self.pos, why, Some(case))),
             Action::Cut | Action::Refuse => {
                 tracing::warn!(dir = %self.dir.display(), segment = %segment.base, pos = self.pos,

@@ -9,6 +9,7 @@
 use std::io;
 use std::rc::Rc;
 
+use super::disk::BLOCK_BYTES;
 use super::{Inner, Log, Mutant, ReadError, Status};
 use crate::config::LogConfig;
 use crate::env::{Env, Trouble};
@@ -114,6 +115,12 @@ impl<E: Env> Log<E> {
         self.0.keep_room(&self.0.state.borrow());
         let deleted = self.0.delete_before(Offset::ZERO).await;
         let is_idle = self.0.checkpoint.get().end >= self.end();
+        if is_idle && self.is_open() && !self.0.state.borrow().truncating {
+            // A quiet log keeps no reserved space.
+            self.0.trim_active(&mut self.0.state.borrow_mut(), BLOCK_BYTES);
+            self.0.schedule_writes();
+        }
+        let is_idle = is_idle || self.0.is_checkpoint_held();
         let stored = if is_idle { Ok(()) } else { self.0.write_checkpoint_next().await };
         if (is_idle || stored.is_err()) && self.0.state.borrow().active().dirty.get() {
             // A flush that fails has failed the log already.
@@ -143,7 +150,9 @@ impl<E: Env> Log<E> {
             state.segments.iter().cloned().collect()
         };
         idle.iter().for_each(|segment| segment.rest());
-        if !idle.last().is_some_and(|active| active.is_open()) {
+        if !idle.last().is_some_and(|active| {
+            active.is_open() || active.output().is_some() || active.has_work()
+        }) {
             self.0.claim.take();
         }
     }
@@ -201,9 +210,7 @@ impl<E: Env> Inner<E> {
     ) -> Result<Option<Timestamp>, ReadError> {
         let size = segment.size.get();
         if segment.latest.get().0 < size {
-            self.ensure_index(segment).await?;
-            let latest = segment.index.borrow().as_ref().and_then(|index| index.max_timestamp());
-            let known = segment.indexed.get();
+            let (known, latest) = self.max_timestamp(segment).await?;
             let latest = match latest {
                 // Asked once: finishing the segment touches the file, too.
                 Some(none) if none.0 < 0 => {

@@ -7,10 +7,11 @@
 
 use futures_lite::future::poll_once;
 
-use super::{Limit, Log};
+use super::{Chunk, Limit, Log};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::env::{Env, File, Piece};
 use crate::ids::Offset;
+use crate::segment::index::interval_at;
 
 /// Whole batches of one segment, in offset order. The first may begin before the offset that was asked for.
 #[derive(Debug)]
@@ -32,7 +33,8 @@ impl<E: Env> Log<E> {
         if !(self.start()..limit.bound.min(self.end())).contains(&from) {
             return None;
         }
-        let segment = log.segment_after(None, from)?;
+        // A read of the cache copies nothing either.
+        let segment = log.segment_after(None, from).filter(|it| !it.tail.borrow().has(from))?;
         let entry = segment.index.borrow().as_ref()?.at_or_before(from);
         let (pos, base) = entry.map_or((0, segment.base), |(pos, base)| (u64::from(pos), base));
         // A read also checks batches that only the tail has. The kernel counts pages, and would not miss them.
@@ -50,7 +52,7 @@ impl<E: Env> Log<E> {
             read
         };
         // Each batch begins within one interval of an entry.
-        let walked = if base == from { 0 } else { log.interval() as usize };
+        let walked = if base == from { 0 } else { interval_at(log.interval(), pos) as usize };
         let headers =
             cached(pos, (walked + HEADER_BYTES).min((checked_end - pos) as usize)).await?;
         let start = pos + position_of(&headers, base, from)? as u64;
@@ -75,14 +77,21 @@ impl<E: Env> Log<E> {
             // The device will give these pages back, and may have changed them.
             segment.checked.forget();
         }
+        log.on_missed(piece.as_ref()?.size() as u64);
         Some(Span { piece: piece?, next })
     }
 
     /// The same from memory. A span ends with its file, and this has the batches that are still on their way there.
     pub fn tail(&self, from: Offset, limit: Limit) -> Option<Span> {
         let segment = self.0.segment_after(None, from).filter(|_| from >= self.start())?;
-        let (slice, next) = segment.tail.borrow().read(from, limit)?;
-        (!slice.is_empty()).then_some(Span { piece: Piece::Memory(slice), next })
+        let mut chunk = Chunk::empty(from);
+        self.0.read_cached(&segment, from, limit, &mut chunk);
+        let slice = match &*chunk.slices {
+            [] => return None,
+            [only] => only.clone(),
+            all => Vec::from_iter(all.iter().map(|slice| &**slice)).concat().into(),
+        };
+        Some(Span { piece: Piece::Memory(slice), next: chunk.next })
     }
 }
 

@@ -62,6 +62,16 @@ pub(crate) struct Mark {
     active: Offset,
 }
 
+impl Mark {
+    pub(super) fn end(self) -> u64 {
+        self.end
+    }
+
+    pub(super) fn bytes(self) -> u64 {
+        self.bytes
+    }
+}
+
 impl<E: Env> State<E> {
     /// The mark after putting `len` more bytes that end at `end`.
     pub(super) fn mark_after(&self, end: Offset, len: usize) -> Mark {
@@ -202,6 +212,19 @@ impl<E: Env> Inner<E> {
         self.on_reached(mark, |reached| reached.journaled = reached.journaled.max(mark.end));
     }
 
+    /// The buffered journal has everything up to a mark that did not survive the process before.
+    pub(crate) fn on_buffered(&self, mark: Mark) {
+        let state = self.state.borrow();
+        if state.status.is_at_work() && mark.truncations == state.truncations {
+            state.written.raise(mark.end);
+        }
+    }
+
+    /// Whether everything up to a mark is durable in the segments.
+    pub(crate) fn has_flushed(&self, mark: Mark) -> bool {
+        self.flushed.value() >= mark.bytes
+    }
+
     /// Everything up to a mark is durable in the segments, and so are their names.
     pub(crate) fn on_flushed(&self, mark: Mark) {
         self.on_reached(mark, |reached| {
@@ -247,9 +270,11 @@ impl<E: Env> Inner<E> {
             )
         };
         // A segment stays dirty for the batches that are still on their way to its file.
-        let has_unwritten = |segment: &Segment<E>| segment.tail.borrow().unwritten_from().is_some();
-        for segment in segments.iter().rev().filter(|it| it.dirty.replace(has_unwritten(it))) {
-            self.patient_file(segment).await?.sync().await?;
+        for segment in segments.iter().rev().filter(|it| it.dirty.replace(it.has_work())) {
+            match segment.output() {
+                Some(output) => output.file.sync().await?,
+                None => self.patient_file(segment).await?.sync().await?,
+            }
         }
         // The next step may wait for a descriptor that a log in the line holds until it is flushed.
         drop(permit);
@@ -270,10 +295,8 @@ impl<E: Env> Inner<E> {
             return;
         }
         for segment in segments {
-            if let Err(error) = self.save_index(&segment, segment.size.get()).await {
-                tracing::debug!(dir = %self.dir.display(), %error, "the index was not saved");
-            }
             segment.finished.set(true);
+            self.save_index(&segment, segment.size.get()).await;
             // A client whose batches each begin a segment must not take a descriptor for each.
             segment.touched.set(false);
             segment.rest();

@@ -133,6 +133,9 @@ impl<E: Env> Inner<E> {
         from_time: Timestamp,
         bound: Offset,
     ) -> Result<Option<Timed>, ReadError> {
+        if segment.finished.get() && self.max_timestamp(segment).await?.1 < Some(from_time) {
+            return Ok(None);
+        }
         let start = self.state.borrow().start;
         self.ensure_index(segment).await?;
         let (max, at) = {
@@ -172,6 +175,9 @@ impl<E: Env> Inner<E> {
                 state.segments.get(state.segments.partition_point(|s| s.base <= segment.base));
             (state.start, after.map_or(state.end, |after| after.base))
         };
+        if segment.finished.get() && !exact && start <= segment.base && next <= bound {
+            return Ok(self.max_timestamp(segment).await?.1);
+        }
         self.ensure_index(segment).await?;
         let (mut max, mut from) = (None, (0, segment.base));
         if let Some(index) = segment.index.borrow().as_ref() {

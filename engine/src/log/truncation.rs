@@ -301,8 +301,11 @@ impl<E: Env> Inner<E> {
         }
         let kept = Segment::new(base, pos);
         kept.first_timestamp.set(cut.first_timestamp);
-        if pos == 0 {
-            *kept.index.borrow_mut() = Some(Index::new(self.interval()));
+        let index = cut.segment.index.borrow().as_ref().map(|index| index.cut(pos));
+        let empty = (pos == 0).then(|| (Index::new(self.interval()), 0));
+        if let Some((index, covered)) = empty.or(index) {
+            kept.index.replace(Some(index));
+            kept.indexed.set(covered);
         }
         let gone = self.install(base, kept, |state| {
             (state.epochs, state.producers) = (epochs, producers);
@@ -394,6 +397,7 @@ impl<E: Env> Inner<E> {
         state.producers.set_limits(limits);
         let end = state.end.value();
         state.truncations += 1;
+        state.queue.buffered_end = Offset::ZERO;
         let watches = [
             std::mem::replace(&mut state.appended, Watch::new(end)),
             std::mem::replace(&mut state.written, Watch::new(end)),

@@ -1,42 +1,34 @@
-//! Appends that never wait for a file system. A batch joins its segment's [`Tail`], where it can be
-//! read at once, and the log's writer task brings it to the file: in order, one write at a time.
+//! Appends that never wait for a file system. A batch is copied into the [cache](super::cache), where it can
+//! be read at once. The log's [writer](super::segment_writer) brings it to its segment later.
 //!
-//! | the batch | is made durable by | reaches its segment |
-//! |---|---|---|
-//! | acks=all, and its log has little waiting | the journal | later, gathered with others |
-//! | acks=0 or 1, likewise | the journal | at once ([`Log::write_soon`]) |
-//! | bulk: its log has much waiting | a flush of the segment, so it is written once | at once |
-//! | in a log that needs no sync | a later flush | at once |
+//! | the batch | survives the process by | survives a power cut by | reaches its segment |
+//! |---|---|---|---|
+//! | acks=all, and its log has little waiting | the synced journal | the same | later, gathered with others |
+//! | acks=1, likewise | the buffered journal ([`Log::write_soon`]) | the synced one | likewise |
+//! | bulk: its log has much waiting | either of those, or its segment | a flush of the segment | at once |
+//! | in a log that needs no sync | the buffered journal | a later flush | later, gathered with others |
 //!
 //! The room for a batch is counted when it is appended. If another program takes that room first,
 //! the writer retries until there is some, and the log refuses further batches meanwhile.
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_lite::future::or;
-
 use super::disk::blocks_added;
-use super::writer::{FULL_PAUSE, WRITE_BACK_BYTES, WRITE_BACK_SYNCED_BYTES};
-use super::{AppendError, Durability, Inner, Log, Mutant, State, Status};
+use super::{AppendError, Inner, Log, Mark, Mutant, State, segment_writer};
 use crate::batch::{Checked, Header};
-use crate::env::{Env, File, Queue, Slice, Trouble};
+use crate::env::{BLOCK_ALIGN, Env, Queue};
 use crate::ids::Offset;
-use crate::journal::Journal;
-use crate::segment::Segment;
-use crate::segment::tail::{Tail, Write};
-use crate::wait::{Closed, Watch, any};
+use crate::journal::{At, Journal, Kind};
+use crate::segment::{SECTOR, Segment};
+use crate::wait::{Closed, Watch};
 
-/// Written bytes that a busy log keeps for its readers, who then need no system call and no
-/// checksum. Longer reads are cheaper by `sendfile`.
-const KEPT_BYTES_MAX: u64 = 64 << 10;
-/// A batch that is less than this part of its buffer is copied, and does not keep the rest alive.
-const SHARE_MIN: usize = 256;
-/// With less room than this beyond the reserve no write is deferred: a journal can only be replayed
-/// if the segments have room for what they lack.
-const ROOMY_BYTES: u64 = 256 << 20;
+/// With less room than this beyond the reserve no write is deferred and no space reserved: a journal can only be
+/// replayed if the segments have room for what they lack.
+pub(crate) const ROOMY_BYTES: u64 = 256 << 20;
 
 /// When the logs of a shard write: see [`super::Shared::with_write_behind`].
 #[derive(Clone, Copy, Debug)]
@@ -44,9 +36,9 @@ pub struct WriteBehind {
     /// A log with so many unsynced bytes bypasses the journal. Its own flush then costs less than
     /// writing them twice.
     pub bulk_bytes: u64,
-    /// Journaled batches go to their segment when about so many bytes have gathered …
+    /// Journaled batches go to their segment when about so many bytes have gathered, or fewer if the cache is short …
     pub gathered_bytes: u64,
-    /// … or after this time.
+    /// … or after this time. If many logs wait, they take turns, and the journal bounds the time.
     pub delay: Duration,
 }
 
@@ -60,20 +52,30 @@ impl Default for WriteBehind {
     }
 }
 
-/// The work of a log's writer. Bytes are counted as in [`State::put_bytes`], where a new file is one.
+/// The work of a log's writer. Bytes are counted as in [`State::put_bytes`], where creating or trimming a file is one.
+///
+/// ```text
+///  stored ≤ requested ≤ put_bytes      awaited ≤ requested
+/// ```
 pub(crate) struct WriteQueue<E: Env> {
-    /// The segments that have a tail or no file, oldest first. The writer runs while there is one.
-    segments: VecDeque<Rc<Segment<E>>>,
-    is_running: bool,
+    /// The segments that have work for the writer, oldest first.
+    pub segments: VecDeque<Rc<Segment<E>>>,
+    pub is_running: bool,
     /// The bytes that the files have. Closed if the others never follow.
-    stored: Watch,
-    /// The bytes that are not to wait for more. Closed when the log ends.
-    pub wanted: Watch,
-    /// The end of the last batch that bypassed the journal.
-    loose_bytes: u64,
+    pub stored: Watch,
+    /// The bytes that are no longer deferred.
+    pub requested: u64,
+    /// The bytes that a task waits for. Closed when the log ends.
+    pub awaited: Watch,
+    /// Its ticket in the [list](super::writeback) of logs with deferred bytes.
+    ticket: Option<u64>,
+    /// The end of the last batch that bypassed the synced journal.
+    unjournaled: u64,
+    /// The offset up to which the buffered journal has taken its batches.
+    pub buffered_end: Offset,
     /// The room on the volume that is counted for the unwritten batches.
-    reserved_bytes: u64,
-    /// Writes of bulk that count as backlog until they are flushed: the end of each, and its length.
+    pub reserved_bytes: u64,
+    /// Bulk that counts as backlog until it is flushed: the end of each append, and its length.
     unflushed: VecDeque<(u64, usize)>,
     /// Why the writer is retrying.
     pub refusal: Option<AppendError>,
@@ -85,8 +87,11 @@ impl<E: Env> Default for WriteQueue<E> {
             segments: VecDeque::new(),
             is_running: false,
             stored: Watch::new(0),
-            wanted: Watch::new(0),
-            loose_bytes: 0,
+            requested: 0,
+            awaited: Watch::new(0),
+            ticket: None,
+            unjournaled: 0,
+            buffered_end: Offset::ZERO,
             reserved_bytes: 0,
             unflushed: VecDeque::new(),
             refusal: None,
@@ -100,20 +105,22 @@ impl<E: Env> WriteQueue<E> {
             self.segments.push_back(segment.clone());
         }
     }
+}
 
-    /// The batches up to `bytes` bypass the journal.
-    pub fn on_loose(&mut self, bytes: u64) {
-        self.loose_bytes = bytes;
-        self.wanted.raise(bytes);
+impl<E: Env> State<E> {
+    pub(super) fn assert_write_queue(&self) {
+        let WriteQueue { stored, requested, awaited, ticket, segments, .. } = &self.queue;
+        assert!(stored.value().max(awaited.value()) <= *requested && *requested <= self.put_bytes);
+        assert!(ticket.is_none() || *requested < self.put_bytes, "only deferred bytes are listed");
+        assert!(stored.value() == self.put_bytes || !segments.is_empty() || stored.is_closed());
     }
 }
 
 impl<E: Env> Log<E> {
-    /// Has the appended batches written to their segments now, because [`Log::written`] should not
-    /// wait for the journal.
+    /// Makes the appended batches survive the process soon, because [`Log::written`] should not wait
+    /// for the device. All logs of a shard share one write to the page cache for that.
     pub fn write_soon(&self) {
-        let state = self.0.state.borrow();
-        state.queue.wanted.raise(state.put_bytes);
+        self.0.write_soon();
     }
 }
 
@@ -123,125 +130,51 @@ impl<E: Env> Inner<E> {
         self.shared.write_behind.zip(self.shared.journal()).filter(|_| self.place.is_some())
     }
 
+    /// Whether its segments are written by direct I/O.
+    pub(super) fn is_direct(&self) -> bool {
+        self.write_behind().is_some_and(|(_, journal)| journal.writeback().is_direct)
+    }
+
     /// Whether the next `len` bytes bypass the journal. So do those behind such bytes that are still
     /// unwritten: a replay after a kill would leave a hole before them.
     pub(super) fn is_bulk(&self, state: &State<E>, len: usize) -> bool {
         self.write_behind().is_some_and(|(settings, _)| {
             state.put_bytes - state.synced_bytes + len as u64 >= settings.bulk_bytes
-                || state.queue.loose_bytes > state.queue.stored.value()
+                || state.queue.unjournaled > state.queue.stored.value()
         })
     }
 
-    /// Adds batches to the tail of the active segment.
+    /// Copies batches of `len` bytes to the tail of the active segment, all or none.
     pub(super) fn enqueue<'b>(
         &self,
         state: &mut State<E>,
         journal: &Journal<E>,
+        len: usize,
         batches: impl Iterator<Item = (&'b Header, &'b Checked<'b>)>,
-    ) {
-        let segment = state.active().clone();
-        let mut pos = segment.size.get();
+    ) -> io::Result<()> {
+        let (segment, mut batches) = (state.active().clone(), batches.peekable());
+        let (writeback, mut pos) = (journal.writeback(), segment.size.get());
+        let base = batches.peek().expect("there is a first one").0.base_offset();
+        writeback.cache.make_room(&segment, base, len, writeback.deferred_logs())?;
         for (header, batch) in batches {
-            let shared =
-                batch.shared_payload().filter(|it| it.len() * SHARE_MIN >= it.buffer().capacity());
-            let payload = shared.unwrap_or_else(|| Slice::from(batch.payload().to_vec()));
-            let charge = journal.backlog().charge(&payload);
-            segment.tail.borrow_mut().push(pos, *header, payload, charge);
+            segment.tail.borrow_mut().push(pos, header, batch.payload());
             pos += header.size() as u64;
         }
         let reserved = blocks_added(segment.size.get()..pos);
         self.shared.disk.reserve(reserved);
         state.queue.reserved_bytes += reserved;
         state.queue.push(&segment);
-    }
-
-    /// Between half of `bytes` and all of them. A topic's partitions grow in step. With equal
-    /// thresholds their write-backs would reach the device in one burst, ahead of the journal.
-    fn staggered(&self, bytes: u64) -> u64 {
-        let sixteenths = u64::from(self.identity.partition.0.unsigned_abs()) * 3 % 8;
-        bytes - bytes / 16 * sixteenths
-    }
-
-    /// Starts or wakes the writer, as far as the queue asks for that.
-    pub(super) fn schedule_writes(&self) {
-        let Some((settings, journal)) = self.write_behind() else { return };
-        let mut state = self.state.borrow_mut();
-        let unwritten = state.put_bytes - state.queue.stored.value();
-        let is_tight = self.shared.disk.free_bytes(100).is_some_and(|free| free < ROOMY_BYTES);
-        if journal.is_under_pressure() {
-            let pressure = &journal.backlog().pressure;
-            pressure.raise(pressure.value() + 1);
-        }
-        if unwritten >= self.staggered(settings.gathered_bytes) || is_tight {
-            state.queue.wanted.raise(state.put_bytes);
-        }
-        if unwritten > 0 && !std::mem::replace(&mut state.queue.is_running, true) {
-            drop(state);
-            self.start(Queue::Storage, run(self.strong()));
-        }
-    }
-
-    /// Has the batches appended so far written now. The future waits until their files have them.
-    pub(crate) fn write_out(&self) -> impl Future<Output = Result<(), Closed>> + use<E> {
-        let state = self.state.borrow();
-        let bytes = self.write_behind().map_or(0, |_| state.put_bytes);
-        let stored = state.queue.stored.clone();
-        state.queue.wanted.raise(bytes);
-        async move { stored.reach(bytes).await }
-    }
-
-    /// The same for maintenance, which must not wait for room: it may be on its way to make some.
-    pub(super) async fn write_out_unless_full(&self) -> io::Result<()> {
-        let written = self.write_out();
-        let ended = |_| io::Error::other("the log ended before its batches were written");
-        self.unless_full(written).await?.map_err(ended)
-    }
-
-    /// Creates the next file or does the next write.
-    async fn write_next(&self) -> io::Result<()> {
-        let segment = self.state.borrow().queue.segments[0].clone();
-        if segment.is_uncreated.get() {
-            segment.create(&self.env, &self.dir).await?;
-            // Retention rolls logs that nobody writes to.
-            segment.close();
-            self.shared.disk.look_again();
-            self.on_stored(1, Offset::ZERO);
-            return Ok(());
-        }
-        let Some(Write { parts, range, end }) = segment.tail.borrow().next_write() else {
-            segment.tail.take();
-            self.state.borrow_mut().queue.segments.pop_front();
-            return Ok(());
-        };
-        if self.shared.bounds.has(Mutant::AnswerUnwritten) {
-            self.on_stored(0, end);
-        }
-        let file = segment.file(&self.env, &self.dir).await?;
-        file.write_gathered(parts, range.start).await?;
-        let is_pressed = self.shared.journal().is_some_and(Journal::is_under_pressure);
-        segment
-            .tail
-            .borrow_mut()
-            .on_written(range.end, if is_pressed { 0 } else { KEPT_BYTES_MAX });
-        segment.checked.on_append(range.clone());
-        let mut state = self.state.borrow_mut();
-        state.queue.reserved_bytes -= blocks_added(range.clone());
-        self.shared.disk.release(blocks_added(range.clone()));
-        let stored = state.queue.stored.value();
-        let len = range.end - range.start;
-        match state.required() {
-            Durability::Written => file.begin_write_back(WRITE_BACK_BYTES),
-            // A flush follows at once. Consumers wait for it, so acks=1 must not run far ahead.
-            Durability::Synced if state.queue.loose_bytes > stored && state.status.is_at_work() => {
-                let due = state.queue.loose_bytes.min(stored + len);
-                state.queue.unflushed.push_back((due, len as usize));
-                self.shared.journal().inspect(|it| it.backlog().add(len as usize));
-            }
-            Durability::Synced => file.begin_write_back(self.staggered(WRITE_BACK_SYNCED_BYTES)),
-        }
-        drop(state);
-        self.on_stored(len, end);
         Ok(())
+    }
+
+    /// The next `len` bytes bypass the synced journal. If they `await_flush`, consumers wait for that, so
+    /// acks=1 must not run far ahead.
+    pub(super) fn on_unjournaled(&self, state: &mut State<E>, len: usize, await_flush: bool) {
+        state.queue.unjournaled = state.put_bytes + len as u64;
+        if let Some((_, journal)) = self.write_behind().filter(|_| await_flush) {
+            state.queue.unflushed.push_back((state.queue.unjournaled, len));
+            journal.backlog().add(len);
+        }
     }
 
     /// The bulk up to `bytes` is flushed, or never will be.
@@ -252,75 +185,172 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// The files have `bytes` more, and all batches below `end`.
-    fn on_stored(&self, bytes: u64, end: Offset) {
+    /// Has the active segment's file cut to its batches, if it will be more than `slack` bytes longer.
+    pub(super) fn trim_active(&self, state: &mut State<E>, slack: u64) {
+        let active = state.active().clone();
+        let is_unwritten = active.tail.borrow().unwritten_from().is_some();
+        let padded = active.size.get().next_multiple_of(BLOCK_ALIGN as u64);
+        let len =
+            active.allocated.get().max(if is_unwritten && self.is_direct() { padded } else { 0 });
+        // An unwritten batch may also have space reserved behind it.
+        let may_grow = is_unwritten && self.is_direct() && slack == 0;
+        if (len > active.size.get() + slack || may_grow) && !active.wants_trim.replace(true) {
+            active.dirty.set(true);
+            state.queue.push(&active);
+            state.put_bytes += 1;
+        }
+    }
+
+    /// Between half of `bytes` and all of them. A topic's partitions grow in step. With equal
+    /// thresholds their writes would reach the device in one burst, ahead of the journal.
+    pub(super) fn staggered(&self, bytes: u64) -> u64 {
+        let share = u64::from(self.identity.partition.0.unsigned_abs()) * 79 % 128;
+        bytes - bytes / 256 * share
+    }
+
+    /// Whether the volume has little room.
+    pub(super) fn is_tight(&self) -> bool {
+        self.shared.disk.free_bytes(100).is_some_and(|free| free < ROOMY_BYTES)
+    }
+
+    /// Starts the writer if enough has gathered, and else defers the new bytes.
+    pub(super) fn schedule_writes(&self) {
+        let Some((settings, journal)) = self.write_behind() else { return };
         let mut state = self.state.borrow_mut();
-        state.queue.refusal = None;
-        state.queue.stored.raise(state.queue.stored.value() + bytes);
-        if state.status.is_at_work() && !self.shared.disk.has_failed() {
-            state.written.raise(end.value());
+        let deferred = state.put_bytes - state.queue.requested;
+        if deferred > 0 && state.queue.ticket.is_none() {
+            state.queue.ticket = Some(journal.writeback().defer(self.strong(), settings.delay));
+        }
+        drop(state);
+        let gathered_bytes = settings.gathered_bytes.min(journal.writeback().gathered_bytes_max());
+        if journal.is_under_pressure() {
+            journal.writeback().write_all();
+        } else if deferred >= self.staggered(gathered_bytes) || self.is_tight() {
+            self.start_writing();
         }
     }
 
-    /// Writes until the files have `bytes`. A retired log does so too, while that works: the journal
-    /// has acknowledged its batches, and its directory may be opened again.
-    async fn write_until(&self, bytes: u64) -> io::Result<()> {
-        while self.state.borrow().queue.stored.value() < bytes {
-            let written = self.write_next().await;
-            if let Some(why) = self.shared.disk.failed() {
-                return Err(io::Error::other(why));
-            }
-            let Err(error) = written else { continue };
-            let refusal = match Trouble::of(&error) {
-                Trouble::Descriptors => AppendError::NoDescriptor,
-                Trouble::Full if self.state.borrow().status.is_at_work() => {
-                    self.shared.disk.look_again();
-                    self.waits_for_room.raise(self.waits_for_room.value() + 1);
-                    AppendError::NoSpace
-                }
-                Trouble::Full | Trouble::Device => return Err(error),
-            };
-            if self.state.borrow_mut().queue.refusal.replace(refusal).is_none() {
-                tracing::warn!(dir = %self.dir.display(), %error, "accepted batches wait for their segment");
-            }
-            self.env.sleep_until(self.env.now().after(FULL_PAUSE)).await;
+    /// The bytes up to `bytes` are no longer deferred.
+    pub(super) fn request(&self, state: &mut State<E>, bytes: u64) {
+        state.queue.requested = state.queue.requested.max(bytes);
+        let is_all = state.queue.requested == state.put_bytes;
+        if let Some(ticket) = state.queue.ticket.take_if(|_| is_all) {
+            self.shared.journal().inspect(|journal| journal.writeback().unlist(ticket));
         }
-        Ok(())
+        state.assert_write_queue();
     }
-}
 
-/// The writer. It ends when the log has been quiet for the delay, and frees the tails.
-async fn run<E: Env>(log: Rc<Inner<E>>) {
-    let (settings, journal) = log.write_behind().expect("only such a log has a writer");
-    let pressure = &journal.backlog().pressure;
-    let stored = log.state.borrow().queue.stored.clone();
-    let wanted = log.state.borrow().queue.wanted.clone();
-    loop {
-        if !journal.is_under_pressure() {
-            let reasons =
-                [(wanted.clone(), stored.value() + 1), (pressure.clone(), pressure.value() + 1)];
-            or(any(&reasons), log.env.sleep_until(log.env.now().after(settings.delay))).await;
+    /// Has the batches appended so far written, in turn with the other logs.
+    pub(super) fn start_writing(&self) {
+        if self.write_behind().is_none() {
+            return;
         }
-        let bytes = log.state.borrow().put_bytes;
-        if bytes == stored.value() {
-            break;
-        }
-        if let Err(error) = log.write_until(bytes).await {
-            log.fail("writing", &error);
-            stored.close();
-            break;
+        let mut state = self.state.borrow_mut();
+        let bytes = state.put_bytes;
+        self.request(&mut state, bytes);
+        let has_work = bytes > state.queue.stored.value();
+        if has_work && !std::mem::replace(&mut state.queue.is_running, true) {
+            drop(state);
+            self.start(Queue::Storage, segment_writer::run(self.strong()));
         }
     }
-    let mut state = log.state.borrow_mut();
-    state.queue.is_running = stored.is_closed();
-    log.shared.disk.release(std::mem::take(&mut state.queue.reserved_bytes));
-    for segment in std::mem::take(&mut state.queue.segments) {
-        // A failed log stays readable, and its tail may have acknowledged batches.
-        if state.status != Status::Failed {
-            segment.tail.replace(Tail::default());
+
+    /// The same unless the files have reached `mark`. The future waits until they have.
+    pub(crate) fn write_back(
+        &self,
+        mark: Mark,
+    ) -> impl Future<Output = Result<(), Closed>> + use<E> {
+        if !self.has_written(mark) {
+            self.start_writing();
+        }
+        let bytes = self.write_behind().map_or(0, |_| mark.bytes());
+        let stored = self.state.borrow().queue.stored.clone();
+        async move { stored.reach(bytes).await }
+    }
+
+    /// Has the batches appended so far written now. The future waits until their files have them.
+    pub(crate) fn write_out(&self) -> impl Future<Output = Result<(), Closed>> + use<E> {
+        let written = self.write_back(self.mark());
+        let queue = &self.state.borrow().queue;
+        queue.awaited.raise(queue.requested);
+        written
+    }
+
+    /// The same for maintenance, which must not wait for room: it may be on its way to make some.
+    pub(super) async fn write_out_unless_full(&self) -> io::Result<()> {
+        let written = self.write_out();
+        let ended = |_| io::Error::other("the log ended before its batches were written");
+        self.unless_full(written).await?.map_err(ended)
+    }
+
+    /// Whether the files have everything up to a mark.
+    pub(crate) fn has_written(&self, mark: Mark) -> bool {
+        self.write_behind().is_none() || self.state.borrow().queue.stored.value() >= mark.bytes()
+    }
+
+    /// Whether everything up to a mark survives the process without the buffered journal.
+    pub(crate) fn survives_process(&self, mark: Mark) -> bool {
+        self.has_written(mark) || self.state.borrow().synced.value() >= mark.end()
+    }
+
+    /// Brings that about. The future gives up only if the device has failed, or the log is not wanted any more.
+    pub(crate) fn save_from_kill(&self, mark: Mark) -> impl Future<Output = ()> + use<E> {
+        let (log, synced) = (self.strong(), self.state.borrow().synced.clone());
+        let is_saved = self.survives_process(mark);
+        if !is_saved && self.state.borrow().reached.is_loose() {
+            self.start_writing();
+        }
+        async move {
+            let is_journaled = !is_saved && !log.state.borrow().reached.is_loose();
+            if !is_saved && (!is_journaled || synced.reach(mark.end()).await.is_err()) {
+                let _ = log.write_back(mark).await;
+            }
         }
     }
-    if state.status == Status::Retired {
-        state.segments.iter().for_each(|segment| segment.let_go());
+
+    pub(super) fn write_soon(&self) {
+        let Some((_, journal)) = self.write_behind() else { return };
+        if !self.put_buffered(journal) {
+            drop(self.write_out());
+        }
+    }
+
+    /// Gives the buffered journal the batches that do not survive the process yet. Returns whether it took all.
+    fn put_buffered(&self, journal: &Journal<E>) -> bool {
+        let (state, place) =
+            (&mut *self.state.borrow_mut(), self.place.as_ref().expect("it has one"));
+        let from = state.queue.buffered_end.max(Offset::new(state.written.value()));
+        if from >= state.end || !state.status.is_at_work() {
+            return true;
+        }
+        let segment = state.active().clone();
+        // A replay creates no file.
+        if from < segment.base || segment.is_uncreated.get() {
+            return false;
+        }
+        let tail = segment.tail.borrow();
+        let bytes_max = journal.entry_bytes_max(Kind::Buffered, &place.name) as u64;
+        let mut batches = tail.batches(from).peekable();
+        while let Some((Range { start, end: mut to }, mut end)) = batches.next() {
+            // After a power cut any frame may be missing. A replay must not restore half of a lost sector.
+            let is_partial = self.shared.bounds.has(Mutant::BufferPartOfSector);
+            let sector = if is_partial { start } else { start - start % SECTOR };
+            while let Some(next) = batches.next_if(|(next, _)| next.end - sector <= bytes_max) {
+                (to, end) = (next.0.end, next.1);
+            }
+            let cached_from = sector.max(tail.unwritten_from().expect("it is not written"));
+            let mut before = Vec::new();
+            segment
+                .output()
+                .inspect(|it| it.copy_last((cached_from - sector) as usize, &mut before));
+            let at = At { segment: segment.base, pos: cached_from - before.len() as u64, end };
+            let parts = std::iter::once(&*before).chain(tail.bytes(cached_from..to));
+            let mark = state.mark_after(end, 0);
+            if !journal.put(Kind::Buffered, place, (at, mark), (to - at.pos) as usize, parts) {
+                return false;
+            }
+            state.queue.buffered_end = end;
+        }
+        true
     }
 }

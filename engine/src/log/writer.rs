@@ -20,7 +20,7 @@ use crate::batch::{Checked, Header, Stamp};
 use crate::env::{Env, File, Open, Queue, Trouble, patiently};
 use crate::epochs::TooManyEpochs;
 use crate::ids::Offset;
-use crate::journal::At;
+use crate::journal::{At, Kind};
 use crate::segment::Segment;
 use crate::segment::index::Index;
 use crate::segment::markers::Ended;
@@ -127,7 +127,7 @@ impl<E: Env> Inner<E> {
     fn put_run(
         &self,
         state: &mut State<E>,
-        segment: &Segment<E>,
+        segment: &Rc<Segment<E>>,
         run: &[(&Checked<'_>, Stamp)],
         len: usize,
         now: Timestamp,
@@ -140,39 +140,36 @@ impl<E: Env> Inner<E> {
         let kept = state.reserve_percent(run.iter().map(|(batch, _)| *batch));
         let pos = segment.size.get();
         self.ensure_room(segment, pos, len, kept)?;
-        // The records go from the request to the page cache. Only their headers are made anew.
+        // The records go from the request to the cache. Only their headers are made anew.
         let headers: Vec<Header> = run.iter().map(|(batch, at)| batch.stamped(*at)).collect();
         let stamped = || headers.iter().zip(run.iter().map(|(batch, _)| *batch));
         let parts = || stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
         match self.write_behind() {
             Some((_, journal)) => {
                 self.use_claim();
-                self.enqueue(state, journal, stamped());
+                self.enqueue(state, journal, len, stamped())?;
             }
             None => {
                 self.write_through(state, segment, &mut Vec::from_iter(parts().map(IoSlice::new)))?
             }
         }
-        let is_journaled = state.required() == Durability::Synced && !self.is_bulk(state, len);
+        let needs_sync = state.required() == Durability::Synced;
         let mut unjournaled = segment.unjournaled.take();
         let before = unjournaled.before(pos);
-        match self.shared.journal().zip(self.place.as_ref()) {
-            Some((journal, place))
-                if is_journaled && journal.takes(&place.name, before.len() + len) =>
-            {
-                let at = At { segment: segment.base, pos: pos - before.len() as u64, end };
-                let own =
-                    stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
-                let parts = std::iter::once(before).chain(own);
-                journal.put(place, at, state.mark_after(end, len), before.len() + len, parts);
-            }
-            _ => {
-                let is_overtaken = self.shared.bounds.has(Mutant::JournalOvertakesBulk);
-                state.reached.on_loose(if is_overtaken { Offset::MAX } else { state.end }, end);
-                state.queue.on_loose(state.put_bytes + len as u64);
-                unjournaled.note(pos, parts());
-                segment.unjournaled.replace(unjournaled);
-            }
+        let journal = self.shared.journal().zip(self.place.as_ref());
+        let journal = journal.filter(|_| needs_sync && !self.is_bulk(state, len));
+        let is_journaled = journal.is_some_and(|(journal, place)| {
+            let at = At { segment: segment.base, pos: pos - before.len() as u64, end };
+            let own = stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
+            let (mark, parts) = (state.mark_after(end, len), std::iter::once(before).chain(own));
+            journal.put(Kind::Synced, place, (at, mark), before.len() + len, parts)
+        });
+        if !is_journaled {
+            let is_overtaken = self.shared.bounds.has(Mutant::JournalOvertakesBulk);
+            state.reached.on_loose(if is_overtaken { Offset::MAX } else { state.end }, end);
+            self.on_unjournaled(state, len, needs_sync);
+            unjournaled.note(pos, parts());
+            segment.unjournaled.replace(unjournaled);
         }
         stamped().for_each(|(header, batch)| state.note(segment, header, batch, now));
         self.keep_room(state);
@@ -227,6 +224,7 @@ impl<E: Env> Inner<E> {
         }
         let segment = Segment::new(state.end, 0);
         if self.write_behind().is_some() {
+            self.trim_active(state, 0);
             segment.is_uncreated.set(true);
             state.queue.push(&segment);
             state.put_bytes += 1;
@@ -253,6 +251,8 @@ impl<E: Env> Inner<E> {
             appended.raise(end.value());
             if self.write_behind().is_none() {
                 self.state.borrow().written.raise(end.value());
+            } else if self.state.borrow().required() == Durability::Written {
+                self.write_soon();
             }
             self.maybe_sync();
             self.complete_index_soon(&segment);
@@ -280,10 +280,17 @@ impl<E: Env> Inner<E> {
         })
     }
 
+    /// Fails if the log has ended, or its device has failed. The log then fails, too.
     pub(super) fn ensure_works(&self) -> io::Result<()> {
+        let is_at_work = self.state.borrow().status.is_at_work();
         match self.shared.disk.failed() {
-            Some(why) => Err(io::Error::other(why)),
-            None if self.state.borrow().status.is_at_work() => Ok(()),
+            Some(why) => {
+                if is_at_work {
+                    self.stop(Status::Failed);
+                }
+                Err(io::Error::other(why))
+            }
+            None if is_at_work => Ok(()),
             None => Err(io::Error::other("the log has ended")),
         }
     }
@@ -365,10 +372,11 @@ impl<E: Env> Inner<E> {
             if state.status != Status::Failed {
                 state.status = status;
             }
-            [&state.appended, &state.queue.wanted, &state.written, &state.synced, &self.flushed]
+            [&state.appended, &state.queue.awaited, &state.written, &state.synced, &self.flushed]
                 .map(Watch::clone)
         };
         self.release_bulk(u64::MAX);
+        self.start_writing();
         watches.iter().for_each(Watch::close);
     }
 }

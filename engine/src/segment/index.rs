@@ -8,6 +8,9 @@
 //!
 //! A saved index ends with an entry and covers the data before it, which was synced by then. Synced
 //! data never changes, so a saved index stays valid, whatever is cut or appended later.
+//!
+//! The file grows by *blocks*, each with the entries and markers since the last one and a checksum. That of a
+//! finished segment ends with a `Summary`. Earlier releases read the first block and scan the rest.
 
 use zerocopy::byteorder::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -18,6 +21,8 @@ use crate::time::Timestamp;
 
 /// "RBix", the first word of a saved index.
 const MAGIC: u32 = 0x7869_4252;
+/// "RBis", the first word of a summary.
+const SUMMARY_MAGIC: u32 = 0x7369_4252;
 /// Version of the saved form.
 const VERSION: u32 = 3;
 
@@ -45,6 +50,67 @@ pub struct Index {
     max: Option<Timestamp>,
     /// How transactions ended, by offset.
     ended: Markers,
+    /// The part of it that its file has.
+    saved: Saved,
+}
+
+/// The valid beginning of an index file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Saved {
+    entries: usize,
+    /// The offset of the last of them.
+    last: Offset,
+    pub bytes: u64,
+}
+
+/// The facts about a finished segment that spare most callers its index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Summary {
+    /// The length of its batches.
+    pub size: u64,
+    /// The offset after them.
+    pub end: Offset,
+    pub max_timestamp: Timestamp,
+}
+
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawSummary {
+    magic: U32,
+    base: U64,
+    size: U64,
+    end: U64,
+    max_timestamp: I64,
+    crc: U32,
+}
+
+impl Summary {
+    pub const BYTES: usize = size_of::<RawSummary>();
+
+    /// Its bytes, for the segment at `base`.
+    pub fn encode(self, base: Offset) -> Vec<u8> {
+        let mut raw = RawSummary {
+            magic: SUMMARY_MAGIC.into(),
+            base: base.value().into(),
+            size: self.size.into(),
+            end: self.end.value().into(),
+            max_timestamp: self.max_timestamp.0.into(),
+            crc: 0.into(),
+        };
+        raw.crc = crc32c::crc32c(raw.as_bytes()).into();
+        raw.as_bytes().to_vec()
+    }
+
+    /// `None` unless the bytes are a whole summary of the segment at `base`.
+    pub fn decode(bytes: &[u8], base: Offset) -> Option<Summary> {
+        let raw = RawSummary::ref_from_bytes(bytes).ok()?;
+        let summary = Summary {
+            size: raw.size.get(),
+            end: Offset::from_wire(raw.end.get() as i64)?,
+            max_timestamp: Timestamp(raw.max_timestamp.get()),
+        };
+        (summary.encode(base) == bytes).then_some(summary)
+    }
 }
 
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -52,6 +118,7 @@ pub struct Index {
 struct Head {
     magic: U32,
     version: U32,
+    /// The segment's base offset in the first block, and else the offset of the previous block's last entry.
     base: U64,
     count: U32,
     /// How many markers follow the entries.
@@ -70,9 +137,15 @@ struct Row {
 /// Most bytes between two entries of an index.
 pub const INTERVAL_BYTES_MAX: u32 = 64 << 10;
 
+/// The bytes after which the entry at `pos` gets a successor. They rise to 32 KiB in a long segment, so that the
+/// index of a gibibyte takes less than a mebibyte.
+pub(crate) fn interval_at(interval_bytes: u32, pos: u64) -> u32 {
+    interval_bytes.max((pos / 2_048).min(32 << 10) as u32)
+}
+
 impl Index {
     /// An empty index with an entry about every `interval_bytes` of segment: at least 1, and at most
-    /// [`INTERVAL_BYTES_MAX`], because each read walks so far.
+    /// [`INTERVAL_BYTES_MAX`], because each read walks so far. Far into a segment they are at least 32 KiB apart.
     pub fn new(interval_bytes: u32) -> Index {
         let interval = interval_bytes.clamp(1, INTERVAL_BYTES_MAX);
         Index {
@@ -81,14 +154,15 @@ impl Index {
             since_entry: 0,
             max: None,
             ended: Markers::default(),
+            saved: Saved::default(),
         }
     }
 
     /// Notes the batch that was appended at `pos`. Positions and offsets only rise.
     pub fn on_batch(&mut self, base: Offset, pos: u32, len: u32, max_timestamp: Timestamp) {
-        // The second half of the entries must reach the end of the largest segment.
-        let least = if self.entries.len() < ENTRIES_MAX / 2 { 0 } else { 8 << 10 };
-        if self.since_entry >= self.interval.max(least) && self.entries.len() < ENTRIES_MAX {
+        let last = self.entries.last().map_or(0, |last| last.pos.into());
+        if self.since_entry >= interval_at(self.interval, last) && self.entries.len() < ENTRIES_MAX
+        {
             let max_before = self.max.unwrap_or(Timestamp(i64::MIN));
             self.entries.push(Entry { offset: base, pos, max_before });
             self.since_entry = 0;
@@ -165,15 +239,42 @@ impl Index {
         last.map(|entry| (entry.pos, entry.offset))
     }
 
+    /// The index of the segment's first `pos` bytes, as far as its entries go, and the number of bytes that it covers.
+    pub(crate) fn cut(&self, pos: u64) -> (Index, u64) {
+        let mut kept = Index { saved: Saved::default(), ..self.clone() };
+        kept.entries.truncate(self.entries.partition_point(|entry| u64::from(entry.pos) < pos));
+        let covered = kept.rewind().map_or(0, |(pos, _)| pos.into());
+        (kept, covered)
+    }
+
     /// The bytes to save beside the segment that starts at `base`, of which `synced` bytes are
     /// synced. `None` when nothing is worth it.
     pub fn save(&self, base: Offset, synced: u64) -> Option<Vec<u8>> {
-        let count = self.entries.partition_point(|entry| u64::from(entry.pos) < synced);
-        if count == 0 {
-            return None;
-        }
-        let last = self.entries[count - 1].offset;
-        let ended = || self.ended.since(Offset::ZERO).take_while(|ended| ended.at < last);
+        self.block(base, Saved::default(), synced).map(|(bytes, _)| bytes)
+    }
+
+    pub(crate) fn saved(&self) -> Saved {
+        self.saved
+    }
+
+    /// Its file has so much of it, unless that is of another index.
+    pub(crate) fn set_saved(&mut self, saved: Saved) {
+        let last = saved.entries.checked_sub(1).and_then(|at| self.entries.get(at));
+        self.saved = last.filter(|it| it.offset == saved.last).map_or(Saved::default(), |_| saved);
+    }
+
+    /// The block that follows `saved` in the file, and the file's state with it. `None` without a new entry.
+    pub(crate) fn block(
+        &self,
+        base: Offset,
+        saved: Saved,
+        synced: u64,
+    ) -> Option<(Vec<u8>, Saved)> {
+        let all = self.entries.partition_point(|entry| u64::from(entry.pos) < synced);
+        let entries = self.entries.get(saved.entries..all)?;
+        let (count, last) = (entries.len(), entries.last()?.offset);
+        let base = if saved.entries == 0 { base } else { saved.last };
+        let ended = || self.ended.since(saved.last).take_while(|ended| ended.at < last);
         let mut head = Head {
             magic: MAGIC.into(),
             version: VERSION.into(),
@@ -184,7 +285,7 @@ impl Index {
         };
         let mut bytes = Vec::with_capacity(size_of::<Head>() + count * size_of::<Row>());
         bytes.extend_from_slice(head.as_bytes());
-        for entry in &self.entries[..count] {
+        for entry in entries {
             let row = Row {
                 offset: entry.offset.value().into(),
                 max_before: entry.max_before.0.into(),
@@ -197,7 +298,8 @@ impl Index {
         }
         head.crc = crc32c::crc32c(&bytes).into();
         bytes[..size_of::<Head>()].copy_from_slice(head.as_bytes());
-        Some(bytes)
+        let saved = Saved { entries: all, last, bytes: saved.bytes + bytes.len() as u64 };
+        Some((bytes, saved))
     }
 
     /// Reads what `save` wrote, if it is whole, belongs to the segment at `base` and covers less
@@ -211,8 +313,30 @@ impl Index {
         interval_bytes: u32,
         trust: bool,
     ) -> Option<Index> {
+        let index = Index::load_blocks(bytes, base, size, interval_bytes, trust)?;
+        Some(Index { saved: Saved::default(), ..index })
+    }
+
+    /// The same, and remembers where the valid blocks end.
+    pub(crate) fn load_blocks(
+        bytes: &[u8],
+        base: Offset,
+        size: u64,
+        interval_bytes: u32,
+        trust: bool,
+    ) -> Option<Index> {
+        let mut index = Index::new(interval_bytes);
+        while let Some(()) = index.load_block(&bytes[index.saved.bytes as usize..], base, trust) {}
+        index.entries.shrink_to_fit();
+        let (last, _) = index.rewind()?;
+        (u64::from(last) < size || trust).then_some(index)
+    }
+
+    /// Adds the block at the start of `bytes`, if that is whole and the next one.
+    fn load_block(&mut self, bytes: &[u8], base: Offset, trust: bool) -> Option<()> {
+        let base = if self.saved.entries == 0 { base } else { self.saved.last };
         let (head, rest) = Head::ref_from_prefix(bytes).ok()?;
-        let count = (head.count.get() as usize).min(ENTRIES_MAX);
+        let count = (head.count.get() as usize).min(ENTRIES_MAX - self.entries.len());
         let (rows, rest) = rest.split_at_checked(count * size_of::<Row>())?;
         let ended = rest.get(..head.ended.get() as usize * size_of::<markers::Row>())?;
         let crc_at = size_of::<Head>() - 4;
@@ -226,19 +350,21 @@ impl Index {
         if !whole && !trust {
             return None;
         }
-        let mut index = Index::new(interval_bytes);
-        index.entries.reserve_exact(count);
-        for row in rows.chunks_exact(size_of::<Row>()) {
+        let entry = |row: &[u8]| {
             let row = Row::ref_from_bytes(row).ok()?;
             let offset = Offset::from_wire(row.offset.get() as i64)?;
-            let max_before = Timestamp(row.max_before.get());
-            index.entries.push(Entry { offset, pos: row.pos.get(), max_before });
-        }
-        for row in ended.chunks_exact(size_of::<markers::Row>()) {
-            index.ended.push(markers::Row::ref_from_bytes(row).ok()?.ended()?);
-        }
-        let (last, _) = index.rewind()?;
-        (u64::from(last) < size || trust).then_some(index)
+            Some(Entry { offset, pos: row.pos.get(), max_before: Timestamp(row.max_before.get()) })
+        };
+        let marker = |row: &[u8]| markers::Row::ref_from_bytes(row).ok()?.ended();
+        let entries: Vec<_> =
+            rows.chunks_exact(size_of::<Row>()).map(entry).collect::<Option<_>>()?;
+        let markers = ended.chunks_exact(size_of::<markers::Row>()).map(marker);
+        let (last, markers) = (entries.last()?.offset, markers.collect::<Option<Vec<_>>>()?);
+        self.entries.extend(entries);
+        markers.into_iter().for_each(|ended| self.ended.push(ended));
+        let len = (size_of::<Head>() + rows.len() + ended.len()) as u64;
+        self.saved = Saved { entries: self.entries.len(), last, bytes: self.saved.bytes + len };
+        Some(())
     }
 }
 
@@ -251,7 +377,8 @@ mod tests {
         let (mut index, count) = (Index::new(0), 1 << 21);
         (0..count)
             .for_each(|n| index.on_batch(Offset::new(n), n as u32 * 1024, 1024, Timestamp(0)));
-        assert!(index.at_or_before(Offset::MAX).unwrap().1.value() > count - 16);
+        assert!(index.at_or_before(Offset::MAX).unwrap().1.value() > count - 34);
+        assert!(index.entries.len() < ENTRIES_MAX / 4);
     }
     use crate::batch::Marker;
     use crate::ids::ProducerId;
@@ -314,6 +441,32 @@ mod tests {
             assert_eq!(again, index, "and goes on as if it had never been away");
         }
         assert_eq!(index.save(base, 120), None, "no entry so early");
+    }
+
+    #[test]
+    fn an_index_file_grows_by_blocks_and_counts_up_to_the_first_bad_one() {
+        let (index, base) = (filled(), Offset::ZERO);
+        let (mut file, mut saved, mut ends) = (Vec::new(), Saved::default(), Vec::new());
+        for synced in [500, 1_300, 3_000] {
+            let (block, next) = index.block(base, saved, synced).unwrap();
+            assert_eq!(index.block(base, next, synced), None, "nothing is saved twice");
+            file.extend(block);
+            ends.push((file.len(), synced));
+            saved = next;
+        }
+        let load = |bytes: &[u8]| Index::load(bytes, base, 3_000, 100, false);
+        let whole = |synced| load(&index.save(base, synced).unwrap());
+        let summary =
+            Summary { size: 3_000, end: Offset::new(500), max_timestamp: Timestamp(5_000) };
+        assert_eq!(load(&[file.clone(), summary.encode(base)].concat()), whole(3_000));
+        for at in ends[0].0..file.len() {
+            let mut damaged = file.clone();
+            damaged[at] ^= 1;
+            let (_, synced) = ends.iter().rfind(|(end, _)| *end <= at).unwrap();
+            assert_eq!(load(&damaged), whole(*synced), "flipped byte {at}");
+        }
+        assert_eq!(Summary::decode(&summary.encode(base), base), Some(summary));
+        assert_eq!(Summary::decode(&summary.encode(base), Offset::new(1)), None);
     }
 
     #[test]

@@ -1,10 +1,12 @@
-//! The newest batches of a segment, in the buffers that received them.
+//! The newest batches of a segment, in its store's [cache](crate::log::cache).
 //!
 //! ```text
-//!  file:  … ─────────────────────┤
-//!  tail:          │ kept for readers │ unwritten │
+//!  file:  … ───────────────────────────┤
+//!  tail:          │ run │ run │ run    ┆     │ run │
+//!                   kept for readers     unwritten
 //! ```
-//! Only a batch's header is made anew, because the log stamps it.
+//! A *run* is whole batches in one buffer. Each byte has the same place within a block of memory as within a
+//! block of the file, so the device can take it from there.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -12,35 +14,99 @@ use std::rc::Rc;
 
 use zerocopy::IntoBytes;
 
-use crate::batch::{HEADER_BYTES, Header};
-use crate::env::Slice;
+use crate::batch::Header;
+use crate::env::memory::Buffer;
+use crate::env::{BLOCK_ALIGN, Slice};
 use crate::ids::Offset;
-use crate::journal::Charge;
+use crate::journal::Backlog;
 use crate::log::Limit;
 
-/// Batches of one write: each is two of the kernel's 1,024 vectors.
-const WRITE_BATCHES_MAX: usize = 512;
-/// A write takes no further batch beyond so many bytes, so that a long backlog frees memory in steps.
+/// Runs of one write or read: each is up to two of the kernel's 1,024 vectors.
+const RUNS_MAX: usize = 500;
+/// A write takes no further run beyond so many bytes, so that a long backlog frees memory in steps.
 const WRITE_BYTES_MAX: u64 = 4 << 20;
+
+/// The facts about a slab of the cache that its runs share.
+pub(crate) struct SlabState {
+    /// Rises from slab to slab.
+    pub serial: u64,
+    size: usize,
+    /// Its runs with unwritten batches.
+    dirty_runs: std::cell::Cell<usize>,
+    backlog: Rc<Backlog>,
+}
+
+impl SlabState {
+    pub fn new(serial: u64, size: usize, backlog: &Rc<Backlog>) -> Rc<SlabState> {
+        Rc::new(SlabState { serial, size, dirty_runs: 0.into(), backlog: backlog.clone() })
+    }
+
+    pub fn is_dirty(&self) -> bool {
+        self.dirty_runs.get() > 0
+    }
+}
 
 /// Consecutive batches up to the end of their segment.
 #[derive(Default)]
 pub(crate) struct Tail {
-    batches: VecDeque<Entry>,
-    /// How many of them, from the first on, the file has.
-    written: usize,
+    runs: VecDeque<Run>,
+    /// Where the file's batches end, if it lacks one.
+    unwritten_from: Option<u64>,
 }
 
-struct Entry {
+struct Run {
+    /// The position and the base offset of its first batch.
     pos: u64,
-    header: Header,
-    payload: Slice,
-    _charge: Rc<Charge>,
+    base: Offset,
+    buffer: Buffer,
+    /// Where each batch ends: bytes from `pos`, and offsets from `base`.
+    ends: Vec<(u32, u32)>,
+    slab: Rc<SlabState>,
+    is_dirty: bool,
 }
 
-impl Entry {
+impl Run {
     fn end(&self) -> u64 {
-        self.pos + self.header.size() as u64
+        self.pos + self.buffer.len() as u64
+    }
+
+    fn offset(&self, delta: u32) -> Offset {
+        self.base.plus(delta.into())
+    }
+
+    fn next_offset(&self) -> Offset {
+        self.offset(self.ends.last().map_or(0, |(_, delta)| *delta))
+    }
+
+    /// The index of its first batch that reaches `from`, and where that begins in the buffer.
+    fn find(&self, from: Offset) -> (usize, usize) {
+        let at = self.ends.partition_point(|(_, delta)| self.offset(*delta) <= from);
+        (at, at.checked_sub(1).map_or(0, |before| self.ends[before].0 as usize))
+    }
+
+    /// The part of the buffer at these positions.
+    fn within(&self, range: &Range<u64>) -> Range<usize> {
+        let index = |pos: u64| (pos.clamp(self.pos, self.end()) - self.pos) as usize;
+        index(range.start)..index(range.end)
+    }
+
+    fn set_dirty(&mut self, is_dirty: bool) {
+        let SlabState { size, dirty_runs, backlog, .. } = &*self.slab;
+        match (std::mem::replace(&mut self.is_dirty, is_dirty), is_dirty) {
+            (false, true) if dirty_runs.replace(dirty_runs.get() + 1) == 0 => {
+                backlog.add_dirty(*size)
+            }
+            (true, false) if dirty_runs.replace(dirty_runs.get() - 1) == 1 => {
+                backlog.remove_dirty(*size)
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        self.set_dirty(false);
     }
 }
 
@@ -54,70 +120,122 @@ pub(crate) struct Write {
 }
 
 impl Tail {
-    pub fn push(&mut self, pos: u64, header: Header, payload: Slice, charge: Rc<Charge>) {
-        assert!(
-            self.batches.back().is_none_or(|last| last.end() == pos),
-            "batches follow each other"
-        );
-        self.batches.push_back(Entry { pos, header, payload, _charge: charge });
+    /// Whether the last run takes `len` more bytes. A written one does not if its slab is older than `serial_min`:
+    /// that slab would have to stay.
+    pub fn has_room(&self, len: usize, serial_min: u64) -> bool {
+        let last = self.runs.back().filter(|it| it.is_dirty || it.slab.serial >= serial_min);
+        last.is_some_and(|last| last.buffer.room() >= len)
     }
 
-    /// Where the file ends, if it lacks a batch.
+    /// The bytes of the last run, and the slab that it lies in.
+    pub fn last_run(&self) -> Option<(usize, u64)> {
+        self.runs.back().map(|last| (last.buffer.len(), last.slab.serial))
+    }
+
+    /// Begins a run for the batch with offset `base` at `pos`.
+    pub fn begin_run(&mut self, pos: u64, base: Offset, buffer: Buffer, slab: Rc<SlabState>) {
+        assert!(self.runs.back().is_none_or(|last| last.end() == pos), "runs follow each other");
+        assert_eq!(buffer.as_ptr().addr() % BLOCK_ALIGN, pos as usize % BLOCK_ALIGN);
+        self.runs.push_back(Run { pos, base, buffer, ends: Vec::new(), slab, is_dirty: false });
+    }
+
+    /// Copies a batch to the end of the last run.
+    pub fn push(&mut self, pos: u64, header: &Header, payload: &[u8]) {
+        let run = self.runs.back_mut().expect("a run was begun");
+        assert_eq!(run.end(), pos, "batches follow each other");
+        run.buffer.extend(header.as_bytes());
+        run.buffer.extend(payload);
+        let delta = u32::try_from(header.next_offset().since(run.base));
+        run.ends
+            .push((run.buffer.len() as u32, delta.expect("a segment spans 31 bits of offsets")));
+        run.set_dirty(true);
+        self.unwritten_from.get_or_insert(pos);
+    }
+
+    /// Where the file's batches end, if it lacks one.
     pub fn unwritten_from(&self) -> Option<u64> {
-        self.batches.get(self.written).map(|first| first.pos)
+        self.unwritten_from
+    }
+
+    /// The position of its first batch.
+    pub fn start(&self) -> Option<u64> {
+        self.runs.front().map(|first| first.pos)
+    }
+
+    fn runs_from(&self, pos: u64) -> impl Iterator<Item = &Run> {
+        self.runs.range(self.runs.partition_point(|run| run.end() <= pos)..)
     }
 
     pub fn next_write(&self) -> Option<Write> {
-        let start = self.unwritten_from()?;
-        let unwritten = self.batches.range(self.written..).take(WRITE_BATCHES_MAX);
-        let taken = Vec::from_iter(unwritten.take_while(|it| it.pos - start < WRITE_BYTES_MAX));
-        let headers =
-            Slice::from(Vec::from_iter(taken.iter().map(|it| it.header.as_bytes())).concat());
-        let header = |at: usize| headers.part(at * HEADER_BYTES..(at + 1) * HEADER_BYTES);
-        let parts = taken.iter().enumerate().flat_map(|(at, it)| [header(at), it.payload.clone()]);
-        let last = taken.last()?;
-        Some(Write {
-            parts: parts.collect(),
-            range: start..last.end(),
-            end: last.header.next_offset(),
-        })
+        let start = self.unwritten_from?;
+        let runs = self.runs_from(start).take(RUNS_MAX);
+        let runs = Vec::from_iter(runs.take_while(|run| run.pos < start + WRITE_BYTES_MAX));
+        let last = runs.last().expect("unwritten batches stay");
+        let range = start..last.end();
+        let parts = runs.iter().map(|run| run.buffer.slice(run.within(&range))).collect();
+        Some(Write { parts, range, end: last.next_offset() })
     }
 
-    /// The file has everything below `end`. Keeps at most `kept_bytes` of that.
-    pub fn on_written(&mut self, end: u64, kept_bytes: u64) {
-        while self.batches.pop_front_if(|first| first.pos + kept_bytes < end).is_some() {}
-        self.written = self.batches.partition_point(|it| it.pos < end);
+    /// The file has everything below `end`.
+    pub fn on_written(&mut self, end: u64) {
+        let from = self.unwritten_from.expect("a write had something to write");
+        let first = self.runs.partition_point(|run| run.end() <= from);
+        let written = self.runs.range_mut(first..).take_while(|run| run.end() <= end);
+        written.for_each(|run| run.set_dirty(false));
+        self.unwritten_from = self.runs.back().filter(|last| last.is_dirty).map(|_| end);
     }
 
-    /// Appends to `into` the bytes at those positions of `range` that it has.
-    pub fn copy(&self, range: Range<u64>, into: &mut Vec<u8>) {
-        let first = self.batches.partition_point(|it| it.end() <= range.start);
-        for entry in self.batches.range(first..).take_while(|it| it.pos < range.end) {
-            let mut pos = entry.pos;
-            for part in [entry.header.as_bytes(), &entry.payload] {
-                let within = |at: u64| at.saturating_sub(pos).min(part.len() as u64) as usize;
-                into.extend_from_slice(&part[within(range.start)..within(range.end)]);
-                pos += part.len() as u64;
-            }
+    /// Drops its runs in a slab, and all before them.
+    pub fn evict(&mut self, serial: u64) {
+        while let Some(run) = self.runs.pop_front_if(|first| first.slab.serial <= serial) {
+            assert!(!run.is_dirty, "only written batches leave the cache");
+        }
+        if self.runs.is_empty() {
+            self.runs = VecDeque::new();
         }
     }
 
-    /// The batches from the one that holds `from` on, within `limit`, and the offset after them.
-    /// `None` unless it has that batch.
-    pub fn read(&self, from: Offset, limit: Limit) -> Option<(Slice, Offset)> {
-        self.batches.front().filter(|oldest| oldest.header.base_offset() <= from)?;
-        let first = self.batches.partition_point(|it| it.header.last_offset() < from);
-        let start = self.batches.get(first)?.pos;
-        let fits = |it: &&Entry| {
-            let is_owed = limit.at_least_one && it.pos == start;
-            it.header.last_offset() < limit.bound
-                && (is_owed || it.end() - start <= limit.bytes_max as u64)
-        };
-        let last = self.batches.range(first..).take_while(fits).last();
-        let (end, next) =
-            last.map_or((start, from), |last| (last.end(), last.header.next_offset()));
-        let mut bytes = Vec::with_capacity((end - start) as usize);
-        self.copy(start..end, &mut bytes);
-        Some((bytes.into(), next))
+    /// The bytes at those positions of `range` that it has.
+    pub fn bytes(&self, range: Range<u64>) -> impl Iterator<Item = &[u8]> {
+        let runs = self.runs_from(range.start).take_while(move |run| run.pos < range.end);
+        runs.map(move |run| &run.buffer[run.within(&range)])
+    }
+
+    /// The positions and the end offset of each batch that reaches `from`.
+    pub fn batches(&self, from: Offset) -> impl Iterator<Item = (Range<u64>, Offset)> {
+        let runs = self.runs.range(self.runs.partition_point(|run| run.next_offset() <= from)..);
+        runs.flat_map(move |run| {
+            let (at, mut start) = run.find(from);
+            run.ends[at..].iter().map(move |&(end, delta)| {
+                let start = std::mem::replace(&mut start, end as usize);
+                (run.pos + start as u64..run.pos + u64::from(end), run.offset(delta))
+            })
+        })
+    }
+
+    /// Whether it has the batch that holds `from`.
+    pub fn has(&self, from: Offset) -> bool {
+        let ends = self.runs.front().zip(self.runs.back());
+        ends.is_some_and(|(first, last)| (first.base..last.next_offset()).contains(&from))
+    }
+
+    /// Gives `take` the batches from the one that holds `from` on, within `limit`: run by run, each time with
+    /// the offset after them. It must have that batch.
+    pub fn read(&self, from: Offset, limit: Limit, mut take: impl FnMut(Slice, Offset)) {
+        let first = self.runs.partition_point(|run| run.next_offset() <= from);
+        let (mut left, mut is_owed) = (limit.bytes_max, limit.at_least_one);
+        for run in self.runs.range(first..).take(RUNS_MAX) {
+            let (at, start) = run.find(from);
+            let ends = &run.ends[at..];
+            let allowed = ends.partition_point(|(_, delta)| run.offset(*delta) <= limit.bound);
+            let fitting = ends.partition_point(|(end, _)| *end as usize - start <= left);
+            let count = allowed.min(fitting.max(usize::from(std::mem::take(&mut is_owed))));
+            let Some(&(end, delta)) = ends[..count].last() else { return };
+            take(run.buffer.slice(start..end as usize), run.offset(delta));
+            left = left.saturating_sub(end as usize - start);
+            if count < ends.len() {
+                return;
+            }
+        }
     }
 }

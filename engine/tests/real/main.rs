@@ -10,3 +10,4 @@ mod model {
 mod compaction_on_uring;
 mod contract;
 mod replica_on_uring;
+mod store;

@@ -1,13 +1,14 @@
-//! The cost of a search by time. The model checks its results.
+//! The cost of searches by time, of index files and of truncations. The model checks their results.
 
-use engine::batch::{BatchBuilder, NewRecord, check_trusted};
+use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, check_trusted};
 use engine::config::LogConfig;
 use engine::env::sim::Sim;
-use engine::ids::{LeaderEpoch, Offset};
-use engine::log::{Bounds, Shared};
+use engine::env::{Env, File, Open};
+use engine::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use engine::log::{Bounds, Limit, Log, Shared};
 use engine::time::Timestamp;
 
-use crate::descriptors::open;
+use crate::descriptors::{append, open};
 
 /// Damage shows which bytes a search reads.
 #[test]
@@ -36,6 +37,88 @@ fn a_search_by_time_reads_only_near_its_result() {
             [first, latest].map(|it| it.map(|it| it.offset.value())),
             [Some(900), Some(999)]
         );
+    })
+    .expect("it runs");
+}
+
+/// Damage at the start of each index and all over the older segments shows that only their summaries are read.
+#[test]
+fn a_start_and_a_search_by_time_pass_over_older_segments() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let config = LogConfig { segment_bytes: 50_000, ..LogConfig::default() };
+        let shared = Shared::new(Bounds::default());
+        let log = open(&env, 0, config, &shared).await;
+        (0..200).for_each(|time| append(&log, time));
+        log.close().await.expect("a healthy disk");
+        let mut older = node.disk().files();
+        older.retain(|path| path.ends_with(".log") || path.ends_with(".index"));
+        for path in older.iter().filter(|path| !path.contains("0184.")) {
+            let file = env.open(path.as_ref(), Open::Write).expect("it is there");
+            let len = if path.ends_with(".log") { file.len().expect("it has one") } else { 8 };
+            file.put(&vec![0; len as usize], 0).expect("it has room");
+        }
+        let reopened = Log::reopen(&env, log.dir(), log.identity(), config.into(), &shared).await;
+        let (log, _) = reopened.expect("the summaries prove that no offset is missing");
+        let found = log.find_time(Timestamp(190), log.end()).await.expect("it reads no damage");
+        let latest = log.max_time(log.end()).await.expect("it reads no damage");
+        assert_eq!(
+            [found, latest].map(|it| it.map(|it| it.offset.value())),
+            [Some(190), Some(199)]
+        );
+    })
+    .expect("it runs");
+}
+
+#[test]
+fn a_checkpoint_only_adds_to_the_index_file() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let log = open(&env, 0, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        let index = log.dir().join(format!("{:020}.index", 0));
+        let mut before = Vec::new();
+        for batches in [500, 1, 20] {
+            (0..batches).for_each(|_| append(&log, 0));
+            log.maintain().await.expect("a healthy disk");
+            let now = node.disk().bytes(&index).expect("it was saved");
+            assert!(now.starts_with(&before) && now.len() - before.len() <= 50 + batches * 8);
+            before = now;
+        }
+    })
+    .expect("it runs");
+}
+
+/// The producer's window has lost the truncated batches, so its state is replayed from a checkpoint.
+#[test]
+fn a_truncation_reads_only_from_the_last_checkpoint_below_its_cut() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let log = open(&env, 0, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        (0..500).for_each(|_| append(&log, 0));
+        log.set_committed(log.end());
+        log.maintain().await.expect("a healthy disk");
+        for sequence in 0..20 {
+            let base_sequence = Some(Sequence::ZERO.plus(sequence));
+            let (id, epoch) = (ProducerId(1), ProducerEpoch(0));
+            let mut builder =
+                BatchBuilder::new(1 << 20).producer(Producer { id, epoch, base_sequence });
+            builder.push(&NewRecord::default()).expect("it has room");
+            let batch = builder.build().expect("uncompressed");
+            log.append(&check_trusted(&batch).expect("sound"), LeaderEpoch(0)).expect("taken");
+            // These would replace both checkpoints, if they did not wait for the high watermark.
+            log.maintain().await.expect("a healthy disk");
+        }
+        let segment = log.dir().join(format!("{:020}.log", 0));
+        assert!(node.disk().rot(&segment, 8 * 250_000));
+        let end = log.truncate_to(Offset::new(500)).await.expect("it reads no damage");
+        let limit = Limit { bytes_max: 1, bound: end, at_least_one: true };
+        assert_eq!(log.read(Offset::new(499), limit).await.expect("the index is kept").next, end);
     })
     .expect("it runs");
 }

@@ -9,4 +9,5 @@ mod owners;
 mod races;
 mod reserve;
 mod setbacks;
+mod store;
 mod write_behind;

@@ -97,11 +97,12 @@ impl World {
             old_files_max: 2,
             ..Bounds::default()
         };
-        let shared = Shared::new(bounds).with_write_behind(engine::log::WriteBehind {
+        let write_behind = engine::log::WriteBehind {
             bulk_bytes: random.between(1_000, 50_000),
             gathered_bytes: random.between(1, 20_000),
             delay: Duration::from_millis(random.between(1, 20)),
-        });
+        };
+        let mut shared = Shared::new(bounds).with_write_behind(write_behind);
         if random.chance(3, 4) {
             let limits = journal::Limits {
                 part_bytes: random.between(1, 20) * 8_192,
@@ -112,8 +113,17 @@ impl World {
             };
             let data = Path::new("/data");
             env.create_dir(data).await.unwrap();
-            let opened = Journal::open(&env, data, 0, &shared.disk, limits).await;
-            shared.set_journal(opened.unwrap());
+            if random.chance(1, 3) {
+                let opened = Journal::open(&env, data, 0, &shared.disk, limits).await;
+                shared.set_journal(opened.unwrap());
+            } else {
+                let mut options = engine::StoreOptions::default();
+                (options.journal, options.bounds, options.write_behind) =
+                    (limits, bounds, write_behind);
+                options.cache_bytes = random.below(200_000) as usize;
+                shared =
+                    engine::Store::open_with(&env, data, options).await.unwrap().shared().clone();
+            }
         }
         let mut config = random_config(&random);
         World::make_compacting(&mut config, keys, &random);

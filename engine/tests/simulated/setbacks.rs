@@ -167,8 +167,8 @@ fn a_segment_that_was_rolled_for_a_refused_batch_gives_its_descriptor_back() {
         append(&log, env.wall(), 0..1_000);
         sleep(&env, 1_000).await;
         (0..2).for_each(|_| log.rest());
-        // The journal has the other one.
-        node.disk().set_open_files_max(2);
+        // The journal has the others: its header, and two parts of each kind.
+        node.disk().set_open_files_max(6);
         assert!(env.list(log.dir()).await.is_ok());
         node.disk().set_open_files_max(100);
         log

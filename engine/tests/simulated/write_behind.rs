@@ -73,13 +73,15 @@ fn bulk_is_written_once_and_small_batches_return_to_the_journal() {
 }
 
 #[test]
-fn a_log_keeps_the_received_buffer_until_it_is_written_and_quiet() {
+fn a_log_keeps_no_received_buffer_and_readers_share_its_copy() {
     with_log(async |env, log| {
-        assert!(append(log, 16_000).unwrap().into_buffer().is_none(), "it was copied");
-        let buffer = append(log, 16_000).unwrap();
+        assert!(append(log, 16_000).unwrap().into_buffer().is_some());
+        let limit = Limit { bytes_max: 1 << 20, bound: log.end(), at_least_one: true };
+        let before = log.read(Offset::ZERO, limit).await.unwrap();
         sleep(env).await;
-        assert!(buffer.into_buffer().is_some());
-        assert_eq!(stored(env, ".log") / 1_000, 32);
+        assert_eq!(stored(env, ".log") / 1_000, 16);
+        let after = log.read(Offset::ZERO, limit).await.unwrap();
+        assert_eq!(before.slices[0].as_ptr(), after.slices[0].as_ptr());
     });
 }
 
@@ -87,14 +89,14 @@ fn a_log_keeps_the_received_buffer_until_it_is_written_and_quiet() {
 fn a_span_ends_where_the_file_does() {
     with_log(async |env, log| {
         (0..4).for_each(|_| drop(append(log, 100_000).unwrap()));
-        sleep(env).await;
+        let limit = Limit { bytes_max: 1 << 20, bound: Offset::MAX, at_least_one: true };
+        assert!(log.span(Offset::ZERO, limit).await.is_none(), "the cache has them");
+        env.sleep_until(env.now().after(Duration::from_secs(61))).await;
         // It goes to the journal at once, and to the segment later.
         append(log, 10).unwrap();
-        let limit = Limit { bytes_max: 1 << 20, bound: log.end(), at_least_one: true };
         let mut ends = Vec::new();
         // The simulated page cache misses at random.
         for _ in 0..40 {
-            log.rest();
             assert_eq!(log.read(Offset::ZERO, limit).await.unwrap().next, log.end());
             ends.extend(log.span(Offset::ZERO, limit).await.map(|span| span.next.value()));
         }

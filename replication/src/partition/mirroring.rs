@@ -130,20 +130,17 @@ impl<E: Env> Mirroring<E> {
         self.decide(|copier, local| copier.on_start(start, &local.view))
     }
 
-    /// Appends the fetched batches, which may lie in `buffer`. Returns their bytes.
+    /// Appends the fetched batches, and returns their bytes. The buffer that they lie in makes no difference.
     pub async fn on_records(
         &self,
         fetched: &Fetched<'_>,
-        buffer: Option<&Slice>,
+        _buffer: Option<&Slice>,
     ) -> Result<usize, CopyError> {
         if !self.may_copy() {
             return Ok(0);
         }
-        let mut plan = self.decide(|copier, local| copier.on_records(fetched, local))?;
+        let plan = self.decide(|copier, local| copier.on_records(fetched, local))?;
         let bytes = plan.batches.iter().map(|batch| batch.size()).sum();
-        if let Some(buffer) = buffer {
-            plan.batches.iter_mut().for_each(|batch| *batch = batch.within(buffer));
-        }
         if (bytes > 0 || plan.restart.is_some()) && !self.apply(&plan, bytes, fetched.end).await? {
             return Ok(0);
         }

@@ -169,17 +169,17 @@ impl<E: Env> Partition<E> {
         self.0.replica.borrow_mut().follower_mut()?.take_refusal()
     }
 
-    /// Applies a leader's response. Call it for one response at a time per partition, in order.
-    pub async fn accept<B: Deref<Target = [u8]>>(&self, delivery: &Delivery<B>) -> Accepted {
-        self.accept_within(delivery, None).await
-    }
-
-    /// The same for records that lie in `buffer`, which the log keeps instead of a copy.
+    /// The same as [`Partition::accept`]: the buffer that the records lie in makes no difference.
     pub async fn accept_within<B: Deref<Target = [u8]>>(
         &self,
         delivery: &Delivery<B>,
-        buffer: Option<&Slice>,
+        _buffer: Option<&Slice>,
     ) -> Accepted {
+        self.accept(delivery).await
+    }
+
+    /// Applies a leader's response. Call it for one response at a time per partition, in order.
+    pub async fn accept<B: Deref<Target = [u8]>>(&self, delivery: &Delivery<B>) -> Accepted {
         let partition = &self.0;
         if partition.is_paused.get() {
             return Accepted::Paused;
@@ -208,7 +208,7 @@ impl<E: Env> Partition<E> {
             Step::Append if self.log().congested_journal().is_some_and(|it| it.is_stalled()) => {
                 self.after(STALLED_PAUSE)
             }
-            Step::Append => self.take_records(answer, buffer).await,
+            Step::Append => self.take_records(answer).await,
         };
         partition.tell();
         if matches!(accepted, Accepted::Taken(_)) {
@@ -254,11 +254,7 @@ impl<E: Env> Partition<E> {
         None
     }
 
-    async fn take_records<B: Deref<Target = [u8]>>(
-        &self,
-        answer: &AnswerPart<B>,
-        buffer: Option<&Slice>,
-    ) -> Accepted {
+    async fn take_records<B: Deref<Target = [u8]>>(&self, answer: &AnswerPart<B>) -> Accepted {
         let Outcome::Records(Some(bytes)) = &answer.outcome else {
             unreachable!("only records are appended")
         };
@@ -273,7 +269,7 @@ impl<E: Env> Partition<E> {
             self.delete_with_leader(answer);
         }
         self.log().claim_file().await;
-        let append = || self.0.append_replicated(bytes, buffer, answer.high_watermark);
+        let append = || self.0.append_replicated(bytes, answer.high_watermark);
         let appending = self.log().with_aged(answer.aged, append);
         let end = self.log().end();
         match appending {
@@ -362,7 +358,7 @@ impl<E: Env> Partition<E> {
         log.restart_at(check_trusted(batch)?.base_offset()).await?;
         loop {
             log.claim_file().await;
-            match self.0.append_replicated(batch, None, high_watermark) {
+            match self.0.append_replicated(batch, high_watermark) {
                 Appending::Done => break,
                 Appending::WithHoles if !log.may_have_holes() => log.admit_holes().await?,
                 _ => return Err("the log refuses the batch in which it starts".into()),
@@ -413,12 +409,7 @@ impl<E: Env> Inner<E> {
         replica.follower_mut().map_or(Duration::ZERO, act)
     }
 
-    fn append_replicated(
-        &self,
-        bytes: &[u8],
-        buffer: Option<&Slice>,
-        high_watermark: Offset,
-    ) -> Appending {
+    fn append_replicated(&self, bytes: &[u8], high_watermark: Offset) -> Appending {
         let id = self.log.identity();
         let mut checked: Vec<Checked<'_>> = Vec::new();
         let mut rest = bytes;
@@ -426,7 +417,7 @@ impl<E: Env> Inner<E> {
             match check_trusted(rest) {
                 Ok(batch) => {
                     rest = &rest[batch.bytes().len()..];
-                    checked.push(buffer.map_or(batch, |buffer| batch.within(buffer)));
+                    checked.push(batch);
                 }
                 Err(error) => {
                     tracing::error!(%id, %error, "a batch of the leader is damaged");

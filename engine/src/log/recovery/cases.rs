@@ -8,9 +8,8 @@
 //!
 //! One fault looks like a torn tail and is none: the loss of a whole synced sector after the last
 //! checkpoint. The journal and the checkpoints limit that to the last seconds before a crash.
-//! So does a flipped bit that makes a batch of those seconds longer than its file, in the one file
-//! of 4,096 that ends with a page. The other way round, a client that chooses its checksums can make a
-//! lost sector look like a flipped bit: after a power cut its partition then needs another replica.
+//! The other way round, a client that chooses its checksums can make a lost sector or a write that was
+//! broken off look like a flipped bit: after such a crash its partition needs another replica.
 
 /// The content of the file from the bad batch to its end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,7 +41,7 @@ pub(super) enum Missing {
 /// The reason why a segment has no whole batch at a position.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Case {
-    /// The file's length became durable, and its data did not.
+    /// Only zeros follow: padding, reserved space, or a length that became durable without its data.
     Unwritten,
     /// A bit flipped in unwritten space.
     StrayBit,

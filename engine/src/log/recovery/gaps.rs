@@ -6,7 +6,10 @@
 //!       head                      inner                       tail
 //! ```
 //! The segments must cover all offsets from the stored log start on. Each ends where the next begins, even after
-//! compaction, which keeps a segment's last batch. For an intact log this reads that batch of each closed segment.
+//! compaction, which keeps a segment's last batch. For an intact log this reads the summary in each closed segment's
+//! index file, or else that batch.
+//!
+//! A file that was written directly may be longer than its batches, so only a trimmed file's length proves anything.
 
 use std::io;
 use std::ops::Range;
@@ -17,13 +20,14 @@ use super::cases::{self, Action, Case};
 use super::observe::Suspect;
 use super::{Extent, OpenError};
 use crate::batch::{HEADER_BYTES, Header};
-use crate::checkpoint::Slots;
+use crate::checkpoint::{Checkpoint, Slots};
 use crate::env::{Env, File, Open};
 use crate::epochs::Epochs;
 use crate::ids::{LeaderEpoch, Offset};
 use crate::log::cursor::{Cursor, Step};
 use crate::log::holes::Holes;
-use crate::segment::log_path;
+use crate::log::index_file::read_summary;
+use crate::segment::{SECTOR, log_path};
 use crate::wait::Turns;
 
 /// Bytes that are read at once: four batches of the Java producer's default size.
@@ -34,6 +38,13 @@ const READ_BYTES: usize = 64 << 10;
 pub(super) struct SegmentFile {
     pub base: Offset,
     pub len: u64,
+}
+
+impl SegmentFile {
+    /// Whether zeros may follow its batches.
+    fn may_be_padded(self) -> bool {
+        self.len > 0 && self.len.is_multiple_of(SECTOR)
+    }
 }
 
 /// Offsets that no segment has.
@@ -151,14 +162,25 @@ impl<E: Env> Audit<'_, E> {
         let checkpoint = self.slots.newest.as_ref();
         let checkpoint =
             checkpoint.filter(|c| c.segment == segment.base.value() && c.position <= segment.len);
+        let checkpoint = match checkpoint {
+            Some(c) if segment.may_be_padded() && !self.reaches(segment, c).await? => None,
+            checkpoint => checkpoint,
+        };
         let mut pos = checkpoint.map_or(0, |c| c.position);
         let mut end = checkpoint.map_or(segment.base, |c| Offset::new(c.offset));
         if end >= required {
             return Ok(None);
         }
-        let file =
-            Rc::new(self.env.open_file(&log_path(self.dir, segment.base), Open::Read).await?);
-        if next.is_some() && self.end_by_last_header(&file, segment.len).await? == next {
+        if next.is_some() && !segment.may_be_padded() {
+            let summary = read_summary(self.env, self.dir, segment.base, segment.len).await;
+            if summary.map(|it| it.end) == next {
+                return Ok(None);
+            }
+        }
+        let file = self.open(segment).await?;
+        // The search would pass all of a padded file.
+        let is_worth_searching = next.is_some() && (pos == 0 || !segment.may_be_padded());
+        if is_worth_searching && self.end_by_last_header(&file, segment.len).await? == next {
             return Ok(None);
         }
         let mut cursor = Cursor::<E>::new(file.clone(), pos, segment.len, READ_BYTES);
@@ -192,6 +214,46 @@ impl<E: Env> Audit<'_, E> {
             epoch,
             is_tail: next.is_none(),
         }))
+    }
+
+    async fn open(&self, segment: SegmentFile) -> io::Result<Rc<E::File>> {
+        Ok(Rc::new(self.env.open_file(&log_path(self.dir, segment.base), Open::Read).await?))
+    }
+
+    /// Whether a segment has batches up to a checkpoint's position, and not only reserved space.
+    async fn reaches(&self, segment: SegmentFile, checkpoint: &Checkpoint) -> io::Result<bool> {
+        let Some(pos) = checkpoint.position.checked_sub(HEADER_BYTES as u64) else {
+            return Ok(true);
+        };
+        let file = self.open(segment).await?;
+        // No batch is shorter than a header.
+        Ok(file.read_at(pos, HEADER_BYTES).await?.iter().any(|byte| *byte != 0)
+            || self.end_by_last_header(&file, checkpoint.position).await?
+                == Some(Offset::new(checkpoint.offset)))
+    }
+
+    /// The length of a closed segment's batches, if they end at `next` before its file does.
+    pub async fn unpadded_len(
+        &self,
+        segment: SegmentFile,
+        next: Offset,
+    ) -> io::Result<Option<u64>> {
+        if !segment.may_be_padded() {
+            return Ok(None);
+        }
+        let file = self.open(segment).await?;
+        if self.end_by_last_header(&file, segment.len).await? == Some(next) {
+            return Ok(None);
+        }
+        let mut cursor = Cursor::<E>::new(file, 0, segment.len, READ_BYTES);
+        cursor.take_turns(self.long);
+        while let Step::Batch(found) = cursor.next().await? {
+            if found.batch().next_offset() == next {
+                return Ok(Some(cursor.pos()).filter(|len| *len < segment.len));
+            }
+            self.env.turn().await;
+        }
+        Ok(None)
     }
 
     /// Searches backwards for the header of a batch that ends with the file, and returns its end offset. A record

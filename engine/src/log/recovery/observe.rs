@@ -7,7 +7,7 @@ use std::io;
 use std::rc::Rc;
 
 use super::cases::{Flip, Missing, Rest};
-use crate::batch::{HEADER_BYTES, MAGIC};
+use crate::batch::{HEADER_BYTES, Header, MAGIC};
 use crate::env::{Env, File};
 use crate::ids::Offset;
 use crate::log::holes::Holes;
@@ -84,7 +84,10 @@ impl<E: Env> Suspect<'_, E> {
             if read.is_empty() {
                 break;
             }
-            bits += read.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>();
+            // Reserved space is long, and this is the fast way past it.
+            if read.iter().fold(0, |any, byte| any | byte) != 0 {
+                bits += read.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>();
+            }
             pos += read.len() as u64;
             self.env.turn().await;
         }
@@ -105,11 +108,10 @@ impl<E: Env> Suspect<'_, E> {
         let left = self.len - self.pos;
         let mut sizes: Vec<u64> = lengths.filter_map(Head::size).filter(|&s| s <= left).collect();
         let size = Head::size(length).filter(|&size| size <= left);
-        if size.is_none() && Head::size(length).is_some() && self.len.is_multiple_of(PAGE_BYTES) {
-            // This is how a write looks that was broken off. A shorter length with the same checksum
-            // proves nothing here: a client can build its batch that way.
-            return Ok(None);
-        }
+        // This is how a write looks that was broken off. A shorter length with the same checksum
+        // does not prove a flip here: a client can build its batch that way.
+        let looks_broken_off =
+            size.is_none() && Head::size(length).is_some() && self.len.is_multiple_of(PAGE_BYTES);
         sizes.sort_unstable();
         let stored = head.word(CRC_AT);
         for (at, computed) in self.checksums(&sizes).await? {
@@ -127,7 +129,9 @@ impl<E: Env> Suspect<'_, E> {
                     behind.map(|bits| at - 1 - bits / 8)
                 }
                 // Another length: then that was the bit.
-                (false, 0, 0) => Some(LENGTH_AT as u64),
+                (false, 0, 0) if !looks_broken_off || self.may_end_at(at).await? => {
+                    Some(LENGTH_AT as u64)
+                }
                 _ => None,
             };
             if flipped.is_some() {
@@ -135,6 +139,12 @@ impl<E: Env> Suspect<'_, E> {
             }
         }
         Ok(None)
+    }
+
+    /// Whether a header or padding follows the first `size` bytes.
+    async fn may_end_at(&self, size: u64) -> io::Result<bool> {
+        let next = self.file.read_at(self.pos + size, HEADER_BYTES).await?;
+        Ok(Header::peek(&next).is_ok() || next.iter().all(|byte| *byte == 0))
     }
 
     /// The bits in which the suspect's offset differs from one that it may have. Behind a hole that

@@ -22,6 +22,8 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::ReplayTorn
         | Mutant::ReplayOtherDevice
         | Mutant::ReviveJournal
+        | Mutant::KeepPadding
+        | Mutant::DamageAsTorn
         | Mutant::TakeGoneForNew
         | Mutant::IgnoreLostFiles
         | Mutant::CheckpointEarly
@@ -37,6 +39,13 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::FlushUnwritten
         | Mutant::JournalOvertakesBulk
         | Mutant::ForgetAborted => |seed, mutant| crash_everywhere(seed, mutant).map(drop),
+        Mutant::ForgetLastBlock
+        | Mutant::BufferPartOfSector
+        | Mutant::AnswerUnbuffered
+        | Mutant::ForgetUnsynced
+        | Mutant::ReuseUnannounced => {
+            |seed, mutant| crash_each(seed, &|seed| World::deferring(seed, mutant)).map(drop)
+        }
         Mutant::SwapUnsynced
         | Mutant::SwapForwards
         | Mutant::RemoveMarksEarly
@@ -68,7 +77,7 @@ fn scenario(mutant: Mutant) -> Scenario {
 
 #[test]
 fn mutants_are_caught() {
-    for mutant in Mutant::ALL {
+    for &mutant in Mutant::ALL.iter().chain(Mutant::OF_STORE) {
         let run = scenario(mutant);
         seeds::catch(mutant, |seed, mutant| run(seed, mutant).map_err(|broken| broken.to_string()));
     }

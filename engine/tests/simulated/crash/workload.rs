@@ -17,6 +17,8 @@ use engine::log::recovery::cases::Case;
 use engine::log::{
     AppendError, Bounds, Limit, Log, Mutant, OpenError, Recovered, Shared, WriteBehind,
 };
+use engine::store::IoMode;
+use engine::{Store, StoreError, StoreOptions};
 
 use super::promise::{Broken, Invariant, Kept, Shown, TakingBack, ensure, open};
 use crate::model::batches::{Sent, Shape};
@@ -36,6 +38,8 @@ pub struct World {
     /// `None`: each log flushes its own segments.
     pub journal: Option<journal::Limits>,
     pub write_behind: Option<WriteBehind>,
+    /// If present, a [`Store`] runs the journal and the writes. Its other options are the fields above.
+    pub store: Option<StoreOptions>,
     /// Steps of the first life: as many as make some tens of write boundaries.
     pub steps: u64,
     /// Bytes of the map of keys.
@@ -96,6 +100,13 @@ impl World {
             gathered_bytes: random.between(1, 20_000),
             delay: Duration::from_micros([300, 3_000, 200_000][random.below(3) as usize]),
         });
+        let store = {
+            let (random, mut options) = (sim.workload(8_000), StoreOptions::default());
+            options.io_mode = if random.chance(5, 6) { IoMode::Direct } else { IoMode::Buffered };
+            options.cache_bytes = [0, 40_000, 1 << 20][random.below(3) as usize];
+            options.journal_bytes = random.below(300_000);
+            random.chance(3, 4).then_some(options)
+        };
         // Made when a node is set up, not by its logs.
         let env = node.env();
         let made = node.run(async {
@@ -110,6 +121,7 @@ impl World {
             bounds,
             journal,
             write_behind,
+            store,
             steps: 16,
             dedupe_bytes: 0,
             follows: random.chance(1, 2),
@@ -117,6 +129,21 @@ impl World {
             log: Rc::default(),
             found: Rc::default(),
         }
+    }
+
+    /// A store with direct segments, whose writes are deferred for long. Most batches wait as with acks=1.
+    pub fn deferring(seed: u64, mutant: Option<Mutant>) -> World {
+        let mut world = World::new(seed, mutant);
+        let part_bytes = world.journal.map_or(8_192, |limits| limits.part_bytes);
+        world.journal = Some(journal::Limits { part_bytes, mutant, ..Default::default() });
+        world.write_behind = Some(WriteBehind {
+            bulk_bytes: world.write_behind.map_or(50_000, |it| it.bulk_bytes),
+            ..WriteBehind::default()
+        });
+        world.store.get_or_insert_default().io_mode = IoMode::Direct;
+        world.config.segment_bytes *= 3;
+        world.config.flush_messages = [1, 1_000][seed as usize % 2];
+        world
     }
 
     /// A replica whose truncations remove several segments.
@@ -156,6 +183,18 @@ impl World {
     /// The shared state for the logs of a new process, after its start-up work.
     pub async fn shared(&self, env: &SimEnv) -> Result<Shared<SimEnv>, OpenError> {
         let (data, shared) = (Path::new("/data"), Shared::new(self.bounds));
+        if let (Some(mut options), Some(journal), Some(write_behind)) =
+            (self.store.clone(), self.journal, self.write_behind)
+        {
+            (options.journal, options.write_behind) = (journal, write_behind);
+            // The promises of an earlier life went with its process.
+            (options.bounds, options.volume) = (self.bounds, Default::default());
+            return match Store::open_with(env, data, options).await {
+                Ok(store) => Ok(store.shared().clone()),
+                Err(StoreError::Io { source, .. }) => Err(source.into()),
+                Err(error) => Err(std::io::Error::other(error).into()),
+            };
+        }
         let shared = self.write_behind.into_iter().fold(shared, Shared::with_write_behind);
         if let Some(limits) = self.journal {
             journal::recover(env, data, limits.mutant).await?;
@@ -257,7 +296,11 @@ impl Life {
                 self.beside(async move { life.maintain().await }).await?;
             }
             14 => self.promise.borrow_mut().epoch += 1,
-            _ => self.pause(self.random.below(2_000)).await,
+            _ => {
+                // The longest pauses let the journal's parts age, and the cache go idle.
+                let micros = self.random.below(2_000);
+                self.pause(if micros < 200 { micros * 350_000 } else { micros }).await;
+            }
         }
         Ok(())
     }

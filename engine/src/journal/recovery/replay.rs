@@ -1,0 +1,119 @@
+//! Puts the batches of live frames into their segments, where those lack them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+use futures_lite::future::try_zip;
+
+use super::super::frame::{Entry, HEAD_BYTES, entries};
+use super::Replayed;
+use super::scan::Found;
+use crate::env::{Env, File, Open, Slice, patiently};
+use crate::ids::Offset;
+use crate::segment::log_path;
+
+/// The frames that are in memory at a time, in bytes. Each segment is opened once for them.
+const WINDOW_BYTES: usize = 64 << 20;
+/// Consecutive pieces take one read and one write, up to about so many bytes.
+const RUN_BYTES: usize = 4 << 20;
+
+/// Batches of one segment.
+struct Piece<'a> {
+    pos: u64,
+    bytes: &'a [u8],
+}
+
+impl Piece<'_> {
+    fn end(&self) -> u64 {
+        self.pos + self.bytes.len() as u64
+    }
+}
+
+pub(super) async fn run<E: Env>(env: &E, data: &Path, found: &Found<E>) -> io::Result<Replayed> {
+    let (mut replayed, mut frames) = (Replayed::default(), found.frames.values().peekable());
+    while frames.peek().is_some() {
+        let (mut window, mut bytes) = (Vec::new(), 0);
+        while let Some(frame) = frames.next_if(|_| bytes < WINDOW_BYTES) {
+            let read = frame.file.read_at(frame.pos, frame.head.size()).await?;
+            bytes += read.len();
+            window.push((frame.head.number, read));
+            env.turn().await;
+        }
+        let mut segments: BTreeMap<(&str, Offset), Vec<Piece<'_>>> = BTreeMap::new();
+        for (number, frame) in &window {
+            for (at, (name, entry)) in entries(&frame[HEAD_BYTES.min(frame.len())..]).enumerate() {
+                if let Entry::Put { segment, pos, end, bytes } = entry
+                    && !found.is_forgotten(name, (*number, at), end)
+                {
+                    replayed.bytes += bytes.len() as u64;
+                    segments.entry((name, segment)).or_default().push(Piece { pos, bytes });
+                }
+            }
+        }
+        let (segments, lacked) = (RefCell::new(segments), Cell::new(0));
+        let worker = async || {
+            loop {
+                let Some(((name, base), pieces)) = segments.borrow_mut().pop_first() else {
+                    return Ok::<(), io::Error>(());
+                };
+                let bytes = restore(env, data, &log_path(&data.join(name), base), &pieces).await?;
+                lacked.update(|sum| sum + bytes);
+            }
+        };
+        // Each step waits for a thread or for the device.
+        let pair = || Box::pin(try_zip(worker(), worker()));
+        try_zip(try_zip(pair(), pair()), try_zip(pair(), pair())).await?;
+        replayed.lacked_bytes += lacked.get();
+    }
+    Ok(replayed)
+}
+
+/// Writes the pieces that a segment lacks, and returns their length.
+async fn restore<E: Env>(
+    env: &E,
+    data: &Path,
+    path: &Path,
+    mut pieces: &[Piece<'_>],
+) -> io::Result<u64> {
+    let file = match patiently(env, || env.open_file(path, Open::Write)).await {
+        // The segment was deleted, or its name was not durable and its batches were never
+        // reported as synced.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+        file => file?,
+    };
+    // It would cache the zeros of reserved space.
+    file.disable_read_ahead();
+    let mut lacked_bytes = 0;
+    while let [first, ..] = pieces {
+        // An entry may repeat the last bytes of the previous one.
+        let follows = |two: &[Piece<'_>]| {
+            (two[0].pos..=two[0].end()).contains(&two[1].pos)
+                && (two[0].end()..first.pos + RUN_BYTES as u64).contains(&two[1].end())
+        };
+        let run;
+        (run, pieces) = pieces.split_at(1 + pieces.windows(2).take_while(|it| follows(it)).count());
+        let start = |piece: &Piece<'_>| (piece.pos - first.pos) as usize;
+        let len = (run[run.len() - 1].end() - first.pos) as usize;
+        let found = file.read_at(first.pos, len).await?;
+        let is_lacked = |piece: &&Piece<'_>| {
+            !found.get(start(piece)..).is_some_and(|rest| rest.starts_with(piece.bytes))
+        };
+        let mut lacked = run.iter().filter(is_lacked).peekable();
+        if let Some(from) = lacked.peek().map(|it| start(it)) {
+            if lacked_bytes == 0 {
+                file.await_stale_writes().await;
+            }
+            lacked_bytes += lacked.map(|it| it.bytes.len() as u64).sum::<u64>();
+            let mut bytes = Vec::with_capacity(len);
+            run.iter().for_each(|it| bytes.extend_from_slice(&it.bytes[bytes.len() - start(it)..]));
+            file.write_at(Slice::from(bytes).part(from..len), first.pos + from as u64).await?;
+        }
+        env.turn().await;
+    }
+    if !env.is_volume_sync_reliable(data) {
+        file.sync().await.map_err(io::Error::other)?;
+    }
+    Ok(lacked_bytes)
+}

@@ -1,0 +1,367 @@
+//! One write-ahead log of a journal: the frames that wait in memory, and the task that writes them, one at a
+//! time and in order. So only the last frame on the device can be torn.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures_lite::future;
+
+use super::frame::{Entry, HEAD_BYTES, Head, Kind, begin_entry, entry_bytes};
+use super::header::{HeaderFile, insist};
+use super::parts::{self, Parts};
+use super::{At, Backlog, Limits, Place, Sizes, checkpointer};
+use crate::env::memory::{Arena, Pages};
+use crate::env::{BLOCK_ALIGN, Env, File, Queue};
+use crate::histogram::Histogram;
+use crate::ids::Offset;
+use crate::log::{Disk, Mark, Mutant};
+use crate::mutants::armed;
+use crate::store::Usage;
+use crate::wait::{Gate, Watch};
+
+/// Largest frame, in bytes.
+const FRAME_BYTES_MAX: u64 = 4 << 20;
+/// A frame's memory begins with so many bytes, and grows fourfold.
+const FRAME_BYTES_MIN: usize = 64 << 10;
+/// A frame of this many bytes stops lingering.
+const LINGER_BYTES_MAX: usize = 128 << 10;
+/// Frames whose memory is kept: one is filled while another one is written.
+const SPARE_FRAMES_MAX: usize = 2;
+
+pub(super) struct Wal<E: Env> {
+    pub env: E,
+    pub kind: Kind,
+    pub disk: Disk,
+    pub header: Rc<HeaderFile<E>>,
+    pub limits: Limits,
+    pub usage: Arc<Usage>,
+    pub parts: RefCell<Parts<E>>,
+    /// Rises when the parts have changed in a way that one of the tasks may wait for.
+    pub changed: Watch,
+    /// The number of the newest frame that is written; closed when there will be no more.
+    pub written: Watch,
+    pub is_closing: Cell<bool>,
+    /// How long its writes take.
+    pub writes: Arc<Histogram>,
+    frames: RefCell<Frames<E>>,
+    /// The logs that live frames name.
+    named: RefCell<BTreeMap<Rc<str>, Rc<Place<E>>>>,
+    /// The number of the newest frame that has something to write.
+    wanted: Watch,
+    /// The number of the newest frame that a caller waits for.
+    hurried: Watch,
+    backlog: Rc<Backlog>,
+    tasks: Gate,
+}
+
+struct Frames<E: Env> {
+    /// Oldest first. Only the last one takes entries.
+    waiting: VecDeque<Frame<E>>,
+    /// How many have been begun.
+    count: u64,
+    spare: Vec<Arena>,
+}
+
+/// A frame in memory.
+struct Frame<E: Env> {
+    number: u64,
+    memory: Arena,
+    used: usize,
+    /// The log positions that it reaches.
+    marks: Vec<(Rc<Place<E>>, Mark)>,
+    /// It survives a power cut, even in the buffered log.
+    is_synced: bool,
+}
+
+impl<E: Env> Wal<E> {
+    pub fn new(
+        kind: Kind,
+        disk: &Disk,
+        header: &Rc<HeaderFile<E>>,
+        backlog: &Rc<Backlog>,
+        limits: Limits,
+        sizes: &Sizes,
+    ) -> Rc<Wal<E>> {
+        Rc::new(Wal {
+            env: header.env.clone(),
+            kind,
+            disk: disk.clone(),
+            header: header.clone(),
+            limits,
+            usage: sizes.usage.clone(),
+            parts: Parts::new(sizes.parts_max[kind as usize]).into(),
+            changed: Watch::new(0),
+            written: Watch::new(0),
+            is_closing: Cell::new(false),
+            writes: Arc::default(),
+            frames: Frames { waiting: VecDeque::new(), count: 0, spare: Vec::new() }.into(),
+            named: RefCell::default(),
+            wanted: Watch::new(0),
+            hurried: Watch::new(0),
+            backlog: backlog.clone(),
+            tasks: Gate::default(),
+        })
+    }
+
+    pub fn start(self: &Rc<Self>) {
+        self.spawn("writing", async |wal| wal.write_frames().await);
+        self.spawn("freeing a part of", async |wal| checkpointer::run(wal).await);
+        self.spawn("preparing a part of", async |wal| parts::run(wal).await);
+    }
+
+    fn spawn(
+        self: &Rc<Self>,
+        what: &'static str,
+        task: impl AsyncFnOnce(&Wal<E>) -> io::Result<()> + 'static,
+    ) {
+        let (wal, pass) = (self.clone(), self.tasks.enter());
+        self.env.spawn(Queue::Storage, async move {
+            if let Err(error) = task(&wal).await {
+                wal.fail(what, &error);
+            }
+            drop(pass);
+        });
+    }
+
+    /// Takes no more entries, and waits until the segments have all that it holds, or the device has failed.
+    pub async fn close(&self) {
+        self.is_closing.set(true);
+        self.hurry();
+        self.wanted.close();
+        self.notify();
+        self.tasks.close().await;
+    }
+
+    pub fn has(&self, mutant: Mutant) -> bool {
+        armed(self.limits.mutant) == Some(mutant)
+    }
+
+    pub fn notify(&self) {
+        self.changed.raise(self.changed.value() + 1);
+    }
+
+    pub fn hurry(&self) {
+        self.hurried.raise(self.frames.borrow().count);
+    }
+
+    fn frame_bytes_max(&self) -> usize {
+        FRAME_BYTES_MAX.min(self.limits.part_bytes) as usize
+    }
+
+    /// Most bytes of batches in one entry of this log.
+    pub fn entry_bytes_max(&self, name: &str) -> usize {
+        self.frame_bytes_max().saturating_sub(HEAD_BYTES + entry_bytes(name, 0))
+    }
+
+    /// The log of this name, if a live frame names it.
+    pub fn place_of(&self, name: &str) -> Option<Rc<Place<E>>> {
+        self.named.borrow().get(name).cloned()
+    }
+
+    /// The header has given up frames that name these logs.
+    pub fn on_released<'p>(&self, places: impl Iterator<Item = &'p Rc<Place<E>>>) {
+        let (live_from, mut named) = (self.header.live_from(self.kind), self.named.borrow_mut());
+        for place in places.filter(|it| it.last_frame[self.kind as usize].get() < live_from) {
+            if named.get(&place.name).is_some_and(|it| Rc::ptr_eq(it, place)) {
+                named.remove(&place.name);
+            }
+        }
+        if named.is_empty() {
+            self.frames.borrow_mut().spare.clear();
+        }
+    }
+
+    /// Queues an entry that fits a frame. Returns false without a part, or without memory.
+    pub fn put<'b>(
+        &self,
+        place: &Rc<Place<E>>,
+        (at, mark): (At, Mark),
+        len: usize,
+        parts: impl Iterator<Item = &'b [u8]>,
+    ) -> bool {
+        if self.is_closing.get() || self.written.is_closed() || self.parts.borrow().count == 0 {
+            return false;
+        }
+        let mut frames = self.frames.borrow_mut();
+        let put = Entry::Put { segment: at.segment, pos: at.pos, end: at.end, bytes: &[] };
+        let Ok(frame) = self.add(&mut frames, &place.name, &put, len, parts) else { return false };
+        match frame.marks.last_mut() {
+            Some((last, known)) if Rc::ptr_eq(last, place) => *known = mark,
+            _ => frame.marks.push((place.clone(), mark)),
+        }
+        let before = place.last_frame[self.kind as usize].replace(frame.number);
+        if before < self.header.live_from(self.kind) {
+            self.named.borrow_mut().insert(place.name.clone(), place.clone());
+        }
+        if frame.used >= LINGER_BYTES_MAX || self.kind == Kind::Buffered {
+            self.hurried.raise(frame.number);
+        }
+        true
+    }
+
+    /// Invalidates a log's entries that end at or below `below`, durably.
+    pub async fn forget(&self, name: &Rc<str>, below: Offset) -> io::Result<()> {
+        // In two frames: if a damaged one hid it, a replay would overwrite newer batches.
+        for _ in 0..2 {
+            if self.is_closing.get() {
+                // No frame follows, but the header is about to give all of them up.
+                self.tasks.close().await;
+            }
+            if self.place_of(name).is_none() {
+                break;
+            }
+            let queue = async || {
+                let (mut frames, forget) = (self.frames.borrow_mut(), Entry::Forget { below });
+                let frame = self.add(&mut frames, name, &forget, 0, std::iter::empty())?;
+                frame.is_synced |= !self.has(Mutant::ForgetUnsynced);
+                Ok(frame.number)
+            };
+            let number = insist(&self.env, queue).await?;
+            self.hurried.raise(number);
+            let failed = |_| io::Error::other("the journal has failed");
+            self.written.reach(number).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Adds an entry with `len` bytes to the last frame, or to a new one.
+    fn add<'f, 'b>(
+        &self,
+        frames: &'f mut Frames<E>,
+        name: &str,
+        entry: &Entry<'_>,
+        len: usize,
+        parts: impl Iterator<Item = &'b [u8]>,
+    ) -> io::Result<&'f mut Frame<E>> {
+        let (total, bytes_max) = (entry_bytes(name, len), self.frame_bytes_max());
+        assert!(HEAD_BYTES + total <= bytes_max, "the entry fits a frame");
+        let grown = |needed: usize| {
+            let mut sizes = std::iter::successors(Some(FRAME_BYTES_MIN), |it| Some(it * 4));
+            Pages::new(sizes.find(|it| *it >= needed).expect("they rise").min(bytes_max))
+        };
+        if frames.waiting.back().is_none_or(|last| last.used + total > bytes_max) {
+            let spare = frames.spare.pop().filter(|it| it.size() >= HEAD_BYTES + total);
+            let memory = spare.map_or_else(|| grown(HEAD_BYTES + total).map(Arena::new), Ok)?;
+            self.hurried.raise(frames.count);
+            frames.count += 1;
+            frames.waiting.push_back(Frame {
+                number: frames.count,
+                memory,
+                used: HEAD_BYTES,
+                marks: Vec::new(),
+                is_synced: self.kind == Kind::Synced,
+            });
+        }
+        let frame = frames.waiting.back_mut().expect("one has room");
+        if frame.used + total > frame.memory.size() {
+            let mut larger = grown(frame.used + total)?;
+            larger[..frame.used].copy_from_slice(&frame.memory.bytes_mut()[..frame.used]);
+            frame.memory = Arena::new(larger);
+        }
+        let into = &mut frame.memory.bytes_mut()[frame.used..][..total];
+        let mut filled = begin_entry(into, name, entry, len);
+        for part in parts {
+            into[filled..][..part.len()].copy_from_slice(part);
+            filled += part.len();
+        }
+        assert_eq!(filled, total, "the parts have the entry's length");
+        frame.used += total;
+        self.backlog.add(total);
+        self.wanted.raise(frame.number);
+        Ok(frame)
+    }
+
+    /// Writes frames until the journal is closed.
+    async fn write_frames(&self) -> io::Result<()> {
+        let mut number = 1;
+        while self.wanted.reach(number).await.is_ok() {
+            if self.hurried.value() < number {
+                // Other batches may join the frame.
+                let lingered = self.env.sleep_until(self.env.now().after(self.limits.linger));
+                future::or(async { _ = self.hurried.reach(number).await }, lingered).await;
+            }
+            let Some(mut frame) = self.frames.borrow_mut().waiting.pop_front() else { break };
+            assert_eq!(frame.number, number, "frames are written in order");
+            if self.has(Mutant::AnswerEarly)
+                || self.has(Mutant::AnswerUnbuffered) && !frame.is_synced
+            {
+                self.tell_logs(&frame);
+            }
+            let begun = self.env.now();
+            if let Err(error) = self.write(&mut frame).await {
+                self.frames.borrow_mut().waiting.push_front(frame);
+                return Err(error);
+            }
+            self.writes.note(self.env.now().since(begun));
+            self.tell_logs(&frame);
+            self.backlog.remove(frame.used - HEAD_BYTES);
+            self.written.raise(number);
+            self.keep(frame.memory);
+            number += 1;
+            self.env.turn().await;
+        }
+        self.written.close();
+        self.notify();
+        Ok(())
+    }
+
+    async fn write(&self, frame: &mut Frame<E>) -> io::Result<()> {
+        let len = frame.used.next_multiple_of(BLOCK_ALIGN);
+        let (file, pos) = parts::claim(self, frame.number, len as u64, &frame.marks).await?;
+        let head = Head {
+            session: self.header.session(),
+            number: frame.number,
+            live_from: self.header.live_from(self.kind),
+            len: (frame.used - HEAD_BYTES) as u32,
+        };
+        let bytes = frame.memory.bytes_mut();
+        bytes[frame.used..len].fill(0);
+        head.seal(bytes);
+        let bytes = frame.memory.slice(len);
+        let write = async || match frame.is_synced && !self.has(Mutant::SkipSync) {
+            true => file.write_synced(bytes.clone(), pos).await.map(drop),
+            false => file.write_at(bytes.clone(), pos).await,
+        };
+        insist(&self.env, write).await?;
+        self.disk.failed().map_or(Ok(()), |why| Err(io::Error::other(why)))
+    }
+
+    /// Keeps a frame's memory for another frame, the largest last.
+    fn keep(&self, mut memory: Arena) {
+        let spare = &mut self.frames.borrow_mut().spare;
+        spare.extend(memory.reset().then_some(memory));
+        spare.sort_by_key(Arena::size);
+        spare.drain(..spare.len().saturating_sub(SPARE_FRAMES_MAX));
+    }
+
+    fn tell_logs(&self, frame: &Frame<E>) {
+        for (place, mark) in &frame.marks {
+            match (place.log.upgrade(), self.kind) {
+                (Some(log), Kind::Synced) => log.on_journaled(*mark),
+                (Some(log), Kind::Buffered) => log.on_buffered(*mark),
+                (None, _) => {}
+            }
+        }
+    }
+
+    /// Fails the journal: nothing more is written.
+    fn fail(&self, what: &str, error: &io::Error) {
+        let path = self.header.dir.display();
+        if !self.disk.has_failed() {
+            tracing::error!(%path, %error, "a journal failed; the directory is lost");
+        }
+        self.disk.fail(&format!("{what} a journal in {path}: {error}"));
+        let lost = std::mem::take(&mut self.frames.borrow_mut().waiting);
+        for (place, _) in lost.iter().flat_map(|frame| &frame.marks) {
+            if let Some(log) = place.log.upgrade() {
+                log.fail("writing the journal of", error);
+            }
+        }
+        self.wanted.close();
+        self.written.close();
+        self.notify();
+    }
+}

@@ -1,0 +1,251 @@
+//! The memory that holds the newest batches of a store's logs. A batch is copied into it once. The device
+//! writes it from there, and sockets send it from there.
+//!
+//! The cache fills one *slab* after the other with the [runs](crate::segment::tail) of all logs, and then reuses the
+//! oldest slab whose batches are written. A slab that a response still refers to is *pinned*: it is reused when that
+//! has been sent.
+//!
+//! The first use of a page costs more than all copies into it, so the cache grows only on demand: to hold the last
+//! seconds, and to its capacity once readers have had to go to the files.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::io;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::env::memory::{Arena, HUGE_PAGE_BYTES, Pages};
+use crate::env::{BLOCK_ALIGN, Env, Queue};
+use crate::ids::Offset;
+use crate::journal::Backlog;
+use crate::segment::Segment;
+use crate::segment::tail::SlabState;
+use crate::store::Usage;
+use crate::time::Instant;
+
+/// The first slab, in bytes. Each further one doubles the cache, up to the size of a huge page.
+const SLAB_BYTES_MIN: usize = 16 << 10;
+/// A busy log's runs double up to this size, unless a batch is larger.
+const RUN_BYTES_MAX: usize = 256 << 10;
+/// The cache grows rather than evict a slab that was begun so recently …
+const RETAINED_MIN: Duration = Duration::from_secs(5);
+/// … or any slab for so long after a reader has missed it.
+const GROWS_AFTER_MISS: Duration = Duration::from_secs(600);
+/// The cache gives its memory back after a period in which fewer bytes were written and read.
+const IDLE_PERIOD: Duration = Duration::from_secs(30);
+const IDLE_BYTES_MAX: u64 = 1 << 20;
+
+pub(crate) struct Cache<E: Env> {
+    env: E,
+    capacity: usize,
+    backlog: Rc<Backlog>,
+    usage: Arc<Usage>,
+    /// Oldest first. The last one is being filled.
+    slabs: RefCell<VecDeque<Slab<E>>>,
+    pinned: RefCell<Vec<Arena>>,
+    pinned_bytes: Cell<usize>,
+    /// The bytes of all slabs, pinned ones included.
+    size: Cell<usize>,
+    serial: Cell<u64>,
+    /// The next slab. Another thread has touched its pages first, which takes long.
+    spare: RefCell<Option<Pages>>,
+    is_preparing: Cell<bool>,
+    grows_until: Cell<Instant>,
+    /// The bytes that were written and read in this period; `None` while the cache is empty.
+    traffic: Cell<Option<u64>>,
+}
+
+struct Slab<E: Env> {
+    arena: Arena,
+    state: Rc<SlabState>,
+    begun: Instant,
+    /// The segments with a run in it.
+    segments: Vec<Weak<Segment<E>>>,
+}
+
+impl<E: Env> Cache<E> {
+    pub fn new(
+        env: &E,
+        capacity: usize,
+        backlog: &Rc<Backlog>,
+        usage: &Arc<Usage>,
+    ) -> Rc<Cache<E>> {
+        let (slabs, pinned, pinned_bytes, size, serial, spare, is_preparing, traffic) =
+            Default::default();
+        let (env, backlog, usage) = (env.clone(), backlog.clone(), usage.clone());
+        Rc::new(Cache {
+            env,
+            capacity,
+            backlog,
+            usage,
+            slabs,
+            pinned,
+            pinned_bytes,
+            size,
+            serial,
+            spare,
+            is_preparing,
+            grows_until: Cell::new(Instant::ZERO),
+            traffic,
+        })
+    }
+
+    /// Ensures that a segment's last run takes `len` more bytes, which begin with offset `base`. So many `logs`
+    /// are being written to.
+    pub fn make_room(
+        self: &Rc<Self>,
+        segment: &Rc<Segment<E>>,
+        base: Offset,
+        len: usize,
+        logs: usize,
+    ) -> io::Result<()> {
+        self.count(len);
+        let recent = self.serial.get().saturating_sub(self.slabs.borrow().len() as u64 / 4 + 1);
+        if segment.tail.borrow().has_room(len, recent) {
+            return Ok(());
+        }
+        let (pos, last_run) = (segment.size.get(), segment.tail.borrow().last_run());
+        let skip = pos as usize % BLOCK_ALIGN;
+        let needed = (skip + len).next_multiple_of(BLOCK_ALIGN);
+        if self.slabs.borrow().back().is_none_or(|last| last.arena.room() < needed) {
+            self.add_slab(needed)?;
+        }
+        // The unfilled ends of all runs take an eighth of the cache at most.
+        let bytes_max = RUN_BYTES_MAX.min(self.capacity / 8 / logs.max(1));
+        let doubled = last_run.map_or(0, |(bytes, _)| (2 * bytes).min(bytes_max));
+        let wanted = (skip + (doubled / len).max(1) * len).next_multiple_of(BLOCK_ALIGN);
+        let mut slabs = self.slabs.borrow_mut();
+        let slab = slabs.back_mut().expect("one has room");
+        let buffer = slab.arena.take(skip, wanted.min(slab.arena.room()));
+        segment.tail.borrow_mut().begin_run(pos, base, buffer, slab.state.clone());
+        if last_run.is_none_or(|(_, serial)| serial != slab.state.serial) {
+            slab.segments.push(Rc::downgrade(segment));
+        }
+        Ok(())
+    }
+
+    /// Counts a read that it has served. Returns whether the reader may keep its slices: if slow readers have
+    /// pinned much, further ones get copies.
+    pub fn on_hit(self: &Rc<Self>, bytes: usize) -> bool {
+        self.count(bytes);
+        self.usage.hit_bytes.add(bytes as u64);
+        self.pinned_bytes.get() <= self.capacity / 4
+    }
+
+    /// Counts bytes that a reader has got from a file.
+    pub fn on_miss(&self, bytes: u64) {
+        self.usage.missed_bytes.add(bytes);
+        // A cache that has evicted nothing would not have helped.
+        if self.slabs.borrow().front().is_some_and(|oldest| oldest.state.serial > 1) {
+            self.grows_until.set(self.env.now().after(GROWS_AFTER_MISS));
+        }
+    }
+
+    /// Whether it should rather grow than evict.
+    fn is_in_demand(&self) -> bool {
+        let (now, slabs) = (self.env.now(), self.slabs.borrow());
+        let oldest = slabs.iter().find(|slab| !slab.state.is_dirty());
+        now < self.grows_until.get() || oldest.is_none_or(|it| now.since(it.begun) < RETAINED_MIN)
+    }
+
+    fn count(self: &Rc<Self>, bytes: usize) {
+        let before = self.traffic.get();
+        self.traffic.set(Some(before.unwrap_or(0) + bytes as u64));
+        if before.is_none() {
+            self.env.spawn(Queue::Background, self.clone().release_when_idle());
+        }
+    }
+
+    async fn release_when_idle(self: Rc<Self>) {
+        loop {
+            self.env.sleep_until(self.env.now().after(IDLE_PERIOD)).await;
+            if self.traffic.replace(Some(0)) < Some(IDLE_BYTES_MAX) {
+                self.release();
+            }
+            if self.size.get() == 0 {
+                return self.traffic.set(None);
+            }
+        }
+    }
+
+    /// Gives back all memory that is not needed.
+    pub fn release(&self) {
+        self.spare.take();
+        while let Some(arena) = self.reclaim() {
+            self.resize(self.size.get() - arena.size());
+        }
+    }
+
+    fn resize(&self, size: usize) {
+        self.size.set(size);
+        self.usage.cache.set(size as u64);
+    }
+
+    fn add_slab(self: &Rc<Self>, needed: usize) -> io::Result<()> {
+        let usual_max = (self.capacity / 16).clamp(SLAB_BYTES_MIN, HUGE_PAGE_BYTES);
+        let usual = self.size.get().clamp(SLAB_BYTES_MIN, usual_max).next_multiple_of(BLOCK_ALIGN);
+        let size = usual.max(needed);
+        let arena = loop {
+            let grows = self.size.get() + size <= self.capacity && self.is_in_demand();
+            let failure = match grows.then(|| self.allocate(size)) {
+                Some(Ok(arena)) => break arena,
+                other => other,
+            };
+            match self.reclaim() {
+                Some(arena) if (size..2 * size).contains(&arena.size()) => break arena,
+                Some(arena) => self.resize(self.size.get() - arena.size()),
+                // The backlog's limit bounds the unwritten batches.
+                None => break failure.unwrap_or_else(|| self.allocate(size))?,
+            }
+        };
+        self.serial.update(|serial| serial + 1);
+        let state = SlabState::new(self.serial.get(), arena.size(), &self.backlog);
+        let slab = Slab { arena, state, begun: self.env.now(), segments: Vec::new() };
+        self.slabs.borrow_mut().push_back(slab);
+        Ok(())
+    }
+
+    fn allocate(self: &Rc<Self>, size: usize) -> io::Result<Arena> {
+        let spare = self.spare.borrow_mut().take_if(|spare| spare.len() == size);
+        let pages = spare.map_or_else(|| Pages::new(size), Ok)?;
+        self.resize(self.size.get() + size);
+        let grows_on = size == HUGE_PAGE_BYTES
+            && (4 * size..=self.capacity.saturating_sub(size)).contains(&self.size.get());
+        if grows_on && !self.is_preparing.replace(true) {
+            let cache = self.clone();
+            self.env.spawn(Queue::Storage, async move {
+                let prepare = || {
+                    let mut pages = Pages::new(HUGE_PAGE_BYTES).ok()?;
+                    pages.populate();
+                    Some(pages)
+                };
+                cache.spare.replace(cache.env.apart(prepare).await);
+                cache.is_preparing.set(false);
+            });
+        }
+        Ok(Arena::new(pages))
+    }
+
+    /// An unused slab: one that is no longer pinned, or the oldest one that can be evicted.
+    fn reclaim(&self) -> Option<Arena> {
+        let mut pinned = self.pinned.borrow_mut();
+        if let Some(at) = pinned.iter_mut().position(Arena::reset) {
+            self.pinned_bytes.update(|bytes| bytes - pinned[at].size());
+            return Some(pinned.swap_remove(at));
+        }
+        let mut slabs = self.slabs.borrow_mut();
+        loop {
+            let oldest = slabs.iter().position(|slab| !slab.state.is_dirty())?;
+            let Slab { mut arena, state, segments, .. } = slabs.remove(oldest)?;
+            for segment in segments.iter().filter_map(Weak::upgrade) {
+                segment.tail.borrow_mut().evict(state.serial);
+            }
+            if arena.reset() {
+                return Some(arena);
+            }
+            self.pinned_bytes.update(|bytes| bytes + arena.size());
+            pinned.push(arena);
+        }
+    }
+}

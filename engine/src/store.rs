@@ -1,0 +1,267 @@
+//! The front door of the engine: [`Store`].
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Component, Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::config::LogConfig;
+use crate::env::real::RealEnv;
+use crate::env::{Env, Trouble};
+use crate::ids::{PartitionIndex, TopicId, TopicPartition};
+use crate::journal::{self, Journal, Outcome, Replayed};
+use crate::log::{Disk, Log, Shared};
+use crate::wait::Turns;
+
+mod error;
+mod options;
+mod records;
+mod usage;
+
+pub use error::StoreError;
+pub use options::{IoMode, StoreOptions};
+pub use records::{OwnedRecord, StoreLog};
+pub use usage::{Figure, Usage};
+
+/// One shard's part of a data directory: its journal, its cache, the writes of its logs, and their back-pressure.
+/// Cloning shares it.
+///
+/// ```
+/// use engine::ids::Offset;
+/// use engine::{Store, StoreError};
+///
+/// let dir = tempfile::tempdir()?;
+/// engine::run(async |env| {
+///     let store = Store::open(&env, dir.path()).await?;
+///     let log = store.log("greetings").await?;
+///     log.append(["one", "two"]).await?;
+///     log.sync().await?;
+///     assert_eq!(log.read(Offset::ZERO).await?.len(), 2);
+///     store.close().await
+/// })?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// A record that was synced is there at the next [`Store::open`], however the program has ended.
+pub struct Store<E: Env = RealEnv>(Rc<Inner<E>>);
+
+impl<E: Env> Clone for Store<E> {
+    fn clone(&self) -> Self {
+        Store(self.0.clone())
+    }
+}
+
+struct Inner<E: Env> {
+    env: E,
+    dir: PathBuf,
+    options: StoreOptions,
+    shared: Shared<E>,
+    usage: Arc<Usage>,
+    phase: Cell<Phase>,
+    /// The journals that it has found damaged.
+    damaged: RefCell<Vec<String>>,
+    /// The logs that were opened by name.
+    logs: RefCell<BTreeMap<String, Log<E>>>,
+    /// One change of the phase or of the logs at a time.
+    turns: Turns,
+}
+
+/// The phases only follow each other in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Phase {
+    New,
+    Replayed,
+    Started,
+    Closed,
+}
+
+/// Runs `body` on the calling thread as one shard: on io_uring, or on epoll where that is forbidden.
+pub fn run<T>(body: impl AsyncFnOnce(RealEnv) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    use crate::env::real::{self, Runtime, StartError};
+    let body = Cell::new(Some(body));
+    let start = |runtime| real::run(runtime, |env| body.take().expect("it runs once")(env));
+    match start(Runtime::Uring) {
+        Err(StartError::Executor { source, .. }) => {
+            tracing::warn!(error = %source, "io_uring cannot be used; this shard runs on epoll");
+            start(Runtime::Epoll)?
+        }
+        ran => ran?,
+    }
+}
+
+impl<E: Env> Store<E> {
+    /// Opens a directory with the default options, or creates it. After a crash this restores its logs.
+    pub async fn open(env: &E, dir: impl AsRef<Path>) -> Result<Store<E>, StoreError> {
+        Store::open_with(env, dir, StoreOptions::default()).await
+    }
+
+    /// The same with other options. Fails with [`StoreError::Damaged`] once if synced records may be lost.
+    pub async fn open_with(
+        env: &E,
+        dir: impl AsRef<Path>,
+        options: StoreOptions,
+    ) -> Result<Store<E>, StoreError> {
+        let store = Store::new(env, dir.as_ref(), options);
+        store.replay().await?;
+        if store.has_lost_records() {
+            store.acknowledge_loss().await?;
+            return Err(StoreError::Damaged { dir: store.0.dir.join(journal::DIR) });
+        }
+        store.start().await.map(|()| store)
+    }
+
+    /// A store that has not touched its directory yet, for a program with [several shards](StoreOptions::shard).
+    /// All of them [`replay`](Store::replay) side by side. When the last has finished, each may [`start`](Store::start).
+    pub fn new(env: &E, dir: &Path, options: StoreOptions) -> Store<E> {
+        let (index, count) = options.shard;
+        assert!(index < count, "shard {index} is not one of {count}");
+        let disk = Disk::sharing(options.volume.clone());
+        Store(Rc::new(Inner {
+            env: env.clone(),
+            dir: dir.to_owned(),
+            shared: Shared::on(disk, options.bounds).with_write_behind(options.write_behind),
+            options,
+            usage: Arc::default(),
+            phase: Cell::new(Phase::New),
+            damaged: RefCell::default(),
+            logs: RefCell::default(),
+            turns: Turns::default(),
+        }))
+    }
+
+    /// Restores the logs from this shard's share of the directory's journals, unless it has done so. An earlier
+    /// process may have had any number of shards.
+    pub async fn replay(&self) -> Result<Replayed, StoreError> {
+        let Inner { env, dir, options, phase, .. } = &*self.0;
+        let _turn = self.0.turns.take().await;
+        if phase.get() >= Phase::Replayed {
+            return Ok(Replayed::default());
+        }
+        let (index, count) = options.shard;
+        let is_own = |name: &str| name.parse::<usize>().unwrap_or(0) % count == index;
+        let recovered = journal::recover_some(env, dir, options.journal.mutant, is_own).await;
+        let Outcome { replayed, damaged } =
+            recovered.map_err(self.failed("replaying the journal in"))?;
+        self.0.damaged.replace(damaged);
+        phase.set(Phase::Replayed);
+        Ok(replayed)
+    }
+
+    /// Whether the replay has found a damaged frame before valid ones, so that any log may lack synced records.
+    /// Each later replay says so too, until [`Store::acknowledge_loss`].
+    pub fn has_lost_records(&self) -> bool {
+        !self.0.damaged.borrow().is_empty()
+    }
+
+    /// Records that the program has acted on [`Store::has_lost_records`].
+    pub async fn acknowledge_loss(&self) -> Result<(), StoreError> {
+        let damaged = self.0.damaged.take();
+        let removed = journal::acknowledge_loss(&self.0.env, &self.0.dir, &damaged).await;
+        removed.map_err(self.failed("removing a note in"))
+    }
+
+    /// Starts the journal, after which logs may be opened. On a volume without room for even its header, each
+    /// log writes and flushes by itself, and blocks the shard for that.
+    pub async fn start(&self) -> Result<(), StoreError> {
+        self.replay().await?;
+        let Inner { env, dir, options, shared, usage, phase, .. } = &*self.0;
+        let _turn = self.0.turns.take().await;
+        if phase.get() >= Phase::Started {
+            return self.ensure_started();
+        }
+        let create = async {
+            env.create_dir(dir).await?;
+            env.add_volume(dir).await?;
+            let (limits, sizes) =
+                options.sized(env.space(dir).await?, env.prefers_direct_io(dir), usage);
+            Journal::create(env, dir, options.shard.0, &shared.disk, limits, sizes).await
+        };
+        match create.await {
+            Ok(journal) => shared.set_journal(journal),
+            Err(error) if Trouble::of(&error) == Trouble::Full => {
+                tracing::warn!(dir = %dir.display(),
+                "there is no room for a journal: each partition is flushed by itself")
+            }
+            Err(error) => return Err(self.failed("starting the journal in")(error)),
+        }
+        phase.set(Phase::Started);
+        Ok(())
+    }
+
+    /// Opens the log in the subdirectory `name` with the default settings, or creates it.
+    pub async fn log(&self, name: &str) -> Result<StoreLog<E>, StoreError> {
+        self.log_with(name, LogConfig::default()).await
+    }
+
+    /// The same with other settings. A log that is open already takes them, and is shared.
+    pub async fn log_with(&self, name: &str, config: LogConfig) -> Result<StoreLog<E>, StoreError> {
+        let Inner { env, dir, shared, logs, .. } = &*self.0;
+        let is_plain = matches!(Path::new(name).components().next(), Some(Component::Normal(it)) if it == name);
+        if !is_plain || name == journal::DIR {
+            return Err(StoreError::Name { name: name.to_owned() });
+        }
+        let _turn = self.0.turns.take().await;
+        self.ensure_started()?;
+        let known = logs.borrow().get(name).cloned();
+        if let Some(log) = known {
+            if log.is_open() {
+                log.configure(Rc::new(config));
+                return Ok(StoreLog::new(log));
+            }
+            // Its tasks must have ended. Opening reports a failed device.
+            let _ = log.close().await;
+        }
+        let identity =
+            TopicPartition { topic: TopicId::from_bytes([0; 16]), partition: PartitionIndex(0) };
+        let opened = Log::open(env, &dir.join(name), identity, Rc::new(config), shared).await;
+        let (log, _) = opened.map_err(|source| StoreError::Open { dir: dir.join(name), source })?;
+        logs.borrow_mut().insert(name.to_owned(), log.clone());
+        Ok(StoreLog::new(log))
+    }
+
+    /// The state that its logs share, for a program that opens them with [`Log::open`] and closes them itself.
+    /// It must do so only after [`Store::start`].
+    pub fn shared(&self) -> &Shared<E> {
+        &self.0.shared
+    }
+
+    /// Whether its segments are written by direct I/O. Known once it has started.
+    pub fn is_direct(&self) -> bool {
+        self.0.shared.journal().is_some_and(|journal| journal.writeback().is_direct)
+    }
+
+    /// Its memory and disk space, and the hits of its cache; may be read on any thread.
+    pub fn usage(&self) -> &Arc<Usage> {
+        &self.0.usage
+    }
+
+    /// Closes the logs that were opened by name, and then the journal. The next opening has nothing to replay.
+    pub async fn close(&self) -> Result<(), StoreError> {
+        let _turn = self.0.turns.take().await;
+        if self.0.phase.replace(Phase::Closed) != Phase::Started {
+            return Ok(());
+        }
+        let mut closed = Ok(());
+        for log in self.0.logs.take().into_values() {
+            closed = closed.and(log.close().await.map_err(StoreError::io("closing", log.dir())));
+        }
+        if let Some(journal) = self.0.shared.journal() {
+            closed =
+                closed.and(journal.close().await.map_err(self.failed("closing the journal in")));
+        }
+        closed
+    }
+
+    fn ensure_started(&self) -> Result<(), StoreError> {
+        match self.0.phase.get() {
+            Phase::Started => Ok(()),
+            _ => Err(StoreError::NotOpen { dir: self.0.dir.clone() }),
+        }
+    }
+
+    fn failed(&self, action: &'static str) -> impl FnOnce(io::Error) -> StoreError {
+        StoreError::io(action, &self.0.dir)
+    }
+}

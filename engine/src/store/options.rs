@@ -1,0 +1,102 @@
+//! The settings of a store, and the sizes that follow from them.
+
+use std::sync::Arc;
+
+use super::Usage;
+use crate::env::{BLOCK_ALIGN, Space};
+use crate::journal::{Limits, PARTS_MIN, Sizes};
+use crate::log::{Bounds, Volume, WriteBehind};
+
+/// The journals of a directory take at most this part of its volume, unless that leaves them too few parts.
+const VOLUME_SHARE: u64 = 16;
+/// A store chooses the size of its journal's parts between these two. The smaller holds the largest usual batch.
+const PART_BYTES_MIN: u64 = 2 << 20;
+const PART_BYTES_MAX: u64 = 8 << 20;
+
+/// The size of a deferred write. Each costs the journal some latency, whatever its size.
+const GATHERED_BYTES: u64 = 512 << 10;
+
+/// How segments are written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum IoMode {
+    /// By direct I/O, except on file systems that lack it or gain nothing by it: tmpfs and ZFS.
+    #[default]
+    Direct,
+    /// Through the page cache.
+    Buffered,
+}
+
+/// The settings of a [`Store`](super::Store).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct StoreOptions {
+    /// How segments are written.
+    pub io_mode: IoMode,
+    /// Bytes of memory that this store's cache grows to.
+    pub cache_bytes: usize,
+    /// Bytes that the journals of all shards in the directory grow to. A crash recovery reads as many.
+    pub journal_bytes: u64,
+    /// This store's number, and the number of stores that share the directory.
+    pub shard: (usize, usize),
+    /// The facts about the volume. Stores that share a directory share them.
+    pub volume: Arc<Volume>,
+    /// The limits of its journal.
+    pub journal: Limits,
+    /// The limits of its logs.
+    pub bounds: Bounds,
+    /// When its logs write their segments.
+    pub write_behind: WriteBehind,
+}
+
+impl Default for StoreOptions {
+    fn default() -> StoreOptions {
+        StoreOptions {
+            io_mode: IoMode::default(),
+            cache_bytes: 256 << 20,
+            journal_bytes: 1 << 30,
+            shard: (0, 1),
+            volume: Arc::default(),
+            journal: Limits::default(),
+            bounds: Bounds::default(),
+            write_behind: WriteBehind { gathered_bytes: GATHERED_BYTES, ..WriteBehind::default() },
+        }
+    }
+}
+
+impl StoreOptions {
+    /// The journal's settings on a volume with this space.
+    pub(super) fn sized(
+        &self,
+        space: Space,
+        prefers_direct: bool,
+        usage: &Arc<Usage>,
+    ) -> (Limits, Sizes) {
+        let of_volume = Some(space.total_bytes / VOLUME_SHARE).filter(|bytes| *bytes > 0);
+        let all = self.journal_bytes.min(of_volume.unwrap_or(u64::MAX));
+        let own = all / self.shard.1 as u64;
+        let part_bytes = (own / 32).clamp(PART_BYTES_MIN, PART_BYTES_MAX);
+        let part_bytes = self.journal.part_bytes.min(part_bytes - part_bytes % BLOCK_ALIGN as u64);
+        let sizes = Sizes {
+            // By kind. The buffered journal holds batches for long only where nothing is synced.
+            parts_max: [own / 4 * 3, own / 4].map(|it| ((it / part_bytes) as usize).max(PARTS_MIN)),
+            cache_bytes: self.cache_bytes,
+            dirty_bytes_max: self.cache_bytes / 4 * 3,
+            is_direct: self.io_mode == IoMode::Direct && prefers_direct,
+            usage: usage.clone(),
+        };
+        (Limits { part_bytes, ..self.journal }, sizes)
+    }
+}
+
+#[test]
+fn the_shards_divide_the_bound_of_a_device() {
+    let journals = |shards: usize, total_bytes: u64| {
+        let space = Space { total_bytes, usable_bytes: 0, total_files: 0, usable_files: 0 };
+        let options = StoreOptions { shard: (0, shards), ..StoreOptions::default() };
+        let (limits, sizes) = options.sized(space, true, &Arc::default());
+        (shards * sizes.parts_max.iter().sum::<usize>()) as u64 * limits.part_bytes
+    };
+    assert_eq!([1, 4, 32].map(|shards| journals(shards, 1 << 40)), [1 << 30; 3]);
+    assert_eq!(journals(1, 1 << 30), 64 << 20);
+}

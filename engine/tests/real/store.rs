@@ -1,0 +1,80 @@
+//! A store on real file systems, where the page cache and direct writes meet.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use engine::env::real::{self, RealEnv, Runtime};
+use engine::store::IoMode;
+use engine::{Store, StoreError, StoreOptions};
+use futures_lite::future::{yield_now, zip};
+
+const RECORDS: u64 = 400;
+
+fn value(offset: u64) -> Vec<u8> {
+    vec![offset as u8 | 1; (offset * offset * 977 % 40_000) as usize]
+}
+
+/// Several readers follow a writer, each a little further behind. The cache is too small for them.
+async fn read_behind_the_writer(env: RealEnv, dir: &Path, io_mode: IoMode) -> bool {
+    let mut options = StoreOptions::default();
+    (options.io_mode, options.cache_bytes) = (io_mode, 0);
+    let store = Store::open_with(&env, dir, options).await.unwrap();
+    let log = store.log("t").await.unwrap();
+    let write = async {
+        for offset in 0..RECORDS {
+            log.append([value(offset)]).await.unwrap();
+            log.sync().await.unwrap();
+        }
+    };
+    let read = async |lag: u64| {
+        let mut next = log.log().start();
+        while next.value() < RECORDS {
+            log.log().appended().reach((next.value() + lag).min(RECORDS)).await.unwrap();
+            for record in log.read(next).await.unwrap() {
+                assert_eq!(record.value, Some(value(next.value())), "offset {next}");
+                next = next.plus(1);
+            }
+            yield_now().await;
+        }
+    };
+    zip(zip(write, read(1)), zip(read(3), read(40))).await;
+    assert!(store.usage().missed_bytes.get() > 0);
+    store.close().await.unwrap();
+    let len = std::fs::metadata(dir.join(format!("t/{:020}.log", 0))).unwrap().len();
+    assert_eq!(len, log.log().size(), "a closed segment holds nothing but batches");
+    store.is_direct()
+}
+
+#[test]
+fn readers_of_the_file_see_each_write_in_both_modes_and_on_both_event_loops() {
+    for runtime in [Runtime::Uring, Runtime::Epoll] {
+        for (parent, io_mode) in [
+            (env!("CARGO_TARGET_TMPDIR"), IoMode::Direct),
+            (env!("CARGO_TARGET_TMPDIR"), IoMode::Buffered),
+            ("/dev/shm", IoMode::Direct),
+        ] {
+            let dir = tempfile::tempdir_in(parent).unwrap();
+            let is_direct =
+                real::run(runtime, |env| read_behind_the_writer(env, dir.path(), io_mode));
+            assert!(!is_direct.unwrap() || (io_mode == IoMode::Direct && parent != "/dev/shm"));
+        }
+    }
+}
+
+#[test]
+fn a_second_store_does_not_take_a_directory_that_is_in_use() {
+    let dir = tempfile::tempdir().unwrap();
+    engine::run(async |env| {
+        assert_eq!(env.runtime(), Runtime::Uring);
+        let store = Store::open(&env, dir.path()).await?;
+        match Store::open(&env, dir.path()).await {
+            Err(StoreError::Io { source, .. }) => {
+                assert_eq!(source.kind(), ErrorKind::ResourceBusy)
+            }
+            other => panic!("{:?}", other.err()),
+        }
+        store.close().await?;
+        Store::open(&env, dir.path()).await?.close().await
+    })
+    .unwrap();
+}
