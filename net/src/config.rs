@@ -39,6 +39,7 @@ mod providers;
 pub mod settings;
 mod shards;
 mod share;
+pub mod store;
 pub mod topic;
 pub mod trust;
 mod unused;
@@ -121,6 +122,8 @@ pub struct BrokerConfig {
     pub shard_producers_max: usize,
     /// Further limits.
     pub limits: limits::LimitsConfig,
+    /// How the logs are stored.
+    pub store: store::StoreConfig,
     /// Most record bytes in one fetch response; its first batch is always whole.
     pub fetch_bytes_max: usize,
     /// Most incremental fetch sessions of the broker.
@@ -174,6 +177,7 @@ impl Default for BrokerConfig {
             shard_queued_bytes_max: 0,
             shard_producers_max: 0,
             limits: Default::default(),
+            store: Default::default(),
             fetch_bytes_max: 55 << 20,
             fetch_sessions_max: 1000,
             describe_partitions_max: 2000,

@@ -30,14 +30,14 @@
 //! `server` reads the frame → its `pipeline` checks the login and the quota → `wire` borrows the request
 //! from the frame → `api::produce::start` authorizes each topic, finds the owner of
 //! each partition, and sends one call to each other shard → `broker::append` checks each batch once →
-//! `replication::Partition::append` writes it from the frame into the page cache → the shard's journal
+//! `replication::Partition::append` copies it from the frame into the cache → the shard's journal
 //! makes it durable → the in-sync followers confirm it → the append's `Ticket` completes, as early as
 //! `acks` allows → `server` answers.
 //!
 //! ## The way of a Fetch
 //!
-//! `api::fetch` queries the owners of the partitions that have changed → `broker::read` returns a copy of a few batches, or the
-//! location of many in the page cache → the connection's own shard sends them, the latter by
+//! `api::fetch` queries the owners of the partitions that have changed → `broker::read` returns batches in the cache, or the
+//! location of older ones in the page cache → the connection's own shard sends them, the latter by
 //! `sendfile`. With too little to send, the Fetch parks on its ready set until enough arrives,
 //! it times out, or its client disconnects.
 //!

@@ -9,7 +9,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use coordinator::image::Image;
+use engine::Store;
+use engine::env::Env;
 use engine::histogram::{Counted, Histogram, raise};
+use engine::store::{Figure, Usage};
 use replication::Acks;
 
 use crate::limits::hits::Hits;
@@ -35,7 +38,7 @@ pub enum Stage {
     Receive,
     /// Part of a Produce's local time, for each batch: validation of checksum and records.
     Check,
-    /// Part of a Produce's local time, for each batch: it goes into the page cache and the journal's frame.
+    /// Part of a Produce's local time, for each batch: it goes into the cache and the journal's frame.
     Write,
     /// Part of a Fetch's remote time: one read of its partitions that have changed.
     Read,
@@ -107,6 +110,8 @@ pub struct ShardMetrics {
     errors: Mutex<BTreeMap<(i16, ErrorCode), u64>>,
     /// Writes of the journals: one for each log directory.
     journals: Mutex<Vec<Arc<Histogram>>>,
+    /// The figures of the stores, likewise.
+    stores: Mutex<Vec<Arc<Usage>>>,
 }
 
 /// How many records of share groups have had each fate on one shard.
@@ -147,6 +152,7 @@ impl Default for ShardMetrics {
             produced: Default::default(),
             errors: Mutex::default(),
             journals: Mutex::default(),
+            stores: Mutex::default(),
         }
     }
 }
@@ -196,6 +202,12 @@ impl ShardMetrics {
     pub fn has(&self, connections: usize, held_bytes: usize) {
         self.connections.store(connections as u64, Ordering::Relaxed);
         self.held_bytes.store(held_bytes as u64, Ordering::Relaxed);
+    }
+
+    /// The figures of a store that has started are counted here.
+    pub(crate) fn add_store<E: Env>(&self, store: &Store<E>) {
+        store.shared().journal().inspect(|journal| self.writes(journal.writes()));
+        self.stores.lock().unwrap_or_else(PoisonError::into_inner).push(store.usage().clone());
     }
 
     /// The writes of a journal are counted here.
@@ -277,6 +289,15 @@ impl Metrics {
             }
         }
         all
+    }
+
+    /// The sum of one figure over all stores.
+    pub fn stores(&self, figure: impl Fn(&Usage) -> &Figure) -> u64 {
+        let of_shard = |shard: &ShardMetrics| {
+            let stores = shard.stores.lock().unwrap_or_else(PoisonError::into_inner);
+            stores.iter().map(|usage| figure(usage).get()).sum::<u64>()
+        };
+        self.shards.iter().map(of_shard).sum()
     }
 
     /// The times of the writes of all journals.

@@ -227,7 +227,7 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
                 keep_identity(&lock, &data_dir, &identity)?;
                 directory.borrow_mut().others.ready(&lock, &identity)?;
             }
-            banner.print(began.elapsed(), event_loop);
+            banner.print(began.elapsed(), event_loop, serves.then(|| dirs.io_mode()));
             supervisor.ready(&node);
             Ok(())
         },
@@ -469,18 +469,19 @@ impl Banner {
         Banner { lines, addresses, shards }
     }
 
-    fn print(&self, took: Duration, event_loop: &EventLoop) {
+    fn print(&self, took: Duration, event_loop: &EventLoop, io_mode: Option<&str>) {
         let addresses: Vec<_> = self.addresses.iter().map(SocketAddr::to_string).collect();
         let mut out = std::io::stdout().lock();
         // The output may have no reader; the broker serves anyway.
         let _ = writeln!(
             out,
-            "ringbolt {} is ready on {} with {} shard{} after {} ms, using {}{}",
+            "ringbolt {} is ready on {} with {} shard{} after {} ms{}, using {}{}",
             env!("CARGO_PKG_VERSION"),
             addresses.join(", "),
             self.shards,
             if self.shards == 1 { "" } else { "s" },
             took.as_millis(),
+            io_mode.map_or(String::new(), |mode| format!(", writing by {mode}")),
             event_loop.runtime,
             event_loop.fallback.as_ref().map_or(String::new(), |why| format!(": {why}")),
         );

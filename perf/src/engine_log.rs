@@ -1,6 +1,6 @@
 //! `perf engine`: what the log adds to the device.
 //!
-//! Appends through the engine's own log, synced before they count (`flush.messages` is
+//! Appends through the engine's store, as a broker does, synced before they count (`flush.messages` is
 //! 1, as by default), against raw synced writes of the same size and depth ([`crate::raw`]), in
 //! turns of a fraction of a second in one run. "Depth" is how many appends wait at a time: the log
 //! has one write in flight and lets the others share the next one (group commit); the raw ring has
@@ -11,13 +11,11 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use engine::Store;
 use engine::batch::{Checked, check_trusted};
-use engine::config::LogConfig;
-use engine::env::real::{self, RealEnv, Runtime};
+use engine::env::real::RealEnv;
 use engine::env::{BLOCK_ALIGN, Env, Queue};
-use engine::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
-use engine::journal::{self, Journal};
-use engine::log::{Bounds, Log, Shared};
+use engine::store::StoreLog;
 use engine::wait::Gate;
 
 use crate::error::{PerfError, system};
@@ -89,11 +87,7 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         let dir = data.path().join(format!("case-{number}"));
         std::fs::create_dir(&dir).map_err(system("making a directory"))?;
         let (time, case) = (args.seconds, (size, depth));
-        let sides =
-            real::run(
-                Runtime::default(),
-                |env| async move { measure(env, &dir, case, time).await },
-            );
+        let sides = engine::run(async |env| Ok(measure(env, &dir, case, time).await));
         let sides = sides.map_err(|error| PerfError::Usage(error.to_string()))??;
         rows.push(describe(size, depth, &sides));
     }
@@ -158,7 +152,10 @@ async fn measure(
 ) -> Result<[Side; 3], PerfError> {
     let batch = template::batch_of(size)
         .ok_or_else(|| PerfError::Usage(format!("there is no batch of {size} bytes")))?;
-    let log = open(&env, &dir.join("log")).await?;
+    let failed =
+        |error: engine::StoreError| PerfError::Log { dir: dir.to_owned(), why: error.to_string() };
+    let store = Store::open(&env, dir).await.map_err(failed)?;
+    let log = store.log("log").await.map_err(failed)?;
     let raw = |space| {
         RawLog::new(dir, size.next_multiple_of(BLOCK_ALIGN), depth, space)
             .map_err(system("a raw ring"))
@@ -187,31 +184,16 @@ async fn measure(
             side.cpu += machine::this_cpu().saturating_sub(cpu);
         }
     }
-    let closed = log.close().await;
-    closed.map_err(|error| PerfError::Log { dir: dir.to_owned(), why: error.to_string() })?;
+    store.close().await.map_err(failed)?;
     drop((reserved, written));
     std::fs::remove_dir_all(dir).map_err(system("removing what was written"))?;
     Ok(sides)
 }
 
-async fn open(env: &RealEnv, dir: &Path) -> Result<Log<RealEnv>, PerfError> {
-    let shared = Shared::new(Bounds::default());
-    let failed = |why: String| PerfError::Log { dir: dir.to_owned(), why };
-    let data = dir.parent().unwrap_or(dir);
-    let journal = Journal::open(env, data, 0, &shared.disk, journal::Limits::default()).await;
-    shared.set_journal(journal.map_err(|error| failed(error.to_string()))?);
-    let topic = TopicId::random(env.random(), env.random());
-    let identity = TopicPartition { topic, partition: PartitionIndex(0) };
-    let opened = Log::open(env, dir, identity, Rc::new(LogConfig::default()), &shared).await;
-    let (log, _) = opened.map_err(|error| failed(error.to_string()))?;
-    assert_eq!(log.config().flush_messages, 1, "what is measured is append + sync");
-    Ok(log)
-}
-
 /// `depth` tasks append and wait for the sync, each again as soon as it is through.
 async fn append(
     env: &RealEnv,
-    log: &Log<RealEnv>,
+    log: &StoreLog,
     batch: &[u8],
     depth: usize,
     into: &mut Latencies,
@@ -239,7 +221,7 @@ async fn append(
     }
     gate.close().await;
     if let Some(why) = done.failed.take() {
-        return Err(PerfError::Log { dir: log.dir().to_owned(), why });
+        return Err(PerfError::Log { dir: log.log().dir().to_owned(), why });
     }
     let latencies = done.latencies.take();
     latencies.iter().for_each(|nanos| into.record(*nanos));
@@ -254,8 +236,7 @@ struct Done {
     failed: RefCell<Option<String>>,
 }
 
-async fn append_one(log: &Log<RealEnv>, batch: &Checked<'_>) -> Result<(), String> {
-    let appended = log.append(batch, LeaderEpoch(0)).map_err(|error| error.to_string())?;
-    let synced = log.synced();
-    synced.reach(appended.end.value()).await.map_err(|_| "it failed while it was written".into())
+async fn append_one(log: &StoreLog, batch: &Checked<'_>) -> Result<(), String> {
+    log.append_batch(batch).await.map_err(|error| error.to_string())?;
+    log.sync().await.map_err(|error| error.to_string())
 }

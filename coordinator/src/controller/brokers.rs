@@ -64,8 +64,8 @@ pub(super) fn register(
     records.push(Record::BrokerRegistered(Arc::new(broker)));
     if again.is_none() {
         if lost == Loss::Recent {
-            tracing::warn!(broker = %id, "the directory of this broker is an older copy, or was unregistered: it is in \
-                sync with nothing, and copies from others what it has missed");
+            tracing::warn!(broker = %id, "the directory of this broker is an older copy, was unregistered or has a \
+                damaged journal: it is in sync with nothing, and copies from others what it has missed");
         }
         let mut changes = Changes::new(seen);
         changes.return_with(id, lost);

@@ -265,8 +265,8 @@ pub enum Loss {
     Nothing,
     /// Unsynced writes: the machine went down.
     Unsynced,
-    /// The latest writes, synced or not: an older copy has replaced the broker's directory. Only
-    /// the controller can detect this.
+    /// The latest writes, synced or not: a journal was damaged, or an older copy has replaced the
+    /// broker's directory. Only the controller can detect the copy.
     Recent,
     /// Everything: its directory is a new one.
     Everything,

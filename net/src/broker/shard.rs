@@ -22,10 +22,12 @@ use coordinator::controller::{Loss, Reply, Request};
 use coordinator::image::Image;
 use coordinator::image::delta::Delta;
 use coordinator::quorum::Status;
+use engine::StoreOptions;
 use engine::config::{EngineLimits, LogConfig, LogOverrides};
 use engine::ids::{BrokerId, TopicId, TopicPartition};
 use engine::journal;
 use engine::log::Bounds;
+use engine::store::IoMode;
 use engine::time::{Clock, Instant};
 use engine::wait::{Gate, Turns, Watch};
 use nix::sys::resource::{Resource, getrlimit};
@@ -198,6 +200,18 @@ impl Options {
             settings,
         }
     }
+
+    /// The options for the stores of one of `count` shards, before its log directories divide them.
+    fn store(&self, index: usize, count: usize) -> StoreOptions {
+        let mut options = StoreOptions::default();
+        options.io_mode =
+            if self.broker.store.is_direct { IoMode::Direct } else { IoMode::Buffered };
+        options.cache_bytes = self.sizing.cache_bytes / count;
+        options.journal_bytes = self.broker.store.journal_bytes;
+        (options.shard, options.journal, options.bounds) =
+            ((index, count), self.journal, self.bounds);
+        options
+    }
 }
 
 /// Requests of one connection that may wait for their responses. Clients send at most a handful
@@ -233,6 +247,10 @@ impl<E: NetEnv> Clone for Shard<E> {
 /// How far a shard is between its start and its end.
 #[derive(Default)]
 pub(crate) struct Phase {
+    /// On shard 0: how many other shards have replayed their share of the journals.
+    pub replayed: Watch,
+    /// On shard 0: one of those journals has lost synced records.
+    pub has_lost_records: std::cell::Cell<bool>,
     /// Raised to 1 when logs may be opened.
     pub prepared: Watch,
     /// Raised to 1 when the shard begins to stop.
@@ -326,7 +344,7 @@ impl<E: NetEnv> Shard<E> {
         if options.quorum.is_some() && env.clock() == Clock::Own {
             env.set_clock(Clock::Unsure);
         }
-        let stores = Stores::new(options.dirs.clone(), options.bounds);
+        let stores = Stores::new(env, options.dirs.clone(), options.store(index, count));
         let none = Overrides::new;
         let connections = &options.broker.connections;
         let dynamic = Dynamic::new(&options.log, &options.limits, connections, none(), none());

@@ -82,6 +82,9 @@ impl<E: NetEnv> Lifecycle<E> {
             rack: options.broker.rack.clone(),
             cluster: Some(options.cluster.clone()),
         };
+        if shard.0.phase.has_lost_records.get() {
+            registration.lost = registration.lost.max(Loss::Recent);
+        }
         if options.log.text("flush.messages").is_some_and(|it| it.trim().parse() != Ok(1_u64)) {
             registration.features.insert(UNSYNCED_BY_DEFAULT.into(), FeatureRange::OFF);
         }

@@ -20,6 +20,11 @@ const TLS_CONNECTION_BYTES: usize = 100 << 10;
 /// Most memory of one shard's fetch sessions: a million partitions of a client that names topics by id.
 pub const FETCH_SESSIONS_BYTES_MAX: usize = 96_000_000;
 
+/// The cache of one shard grows to so many bytes at most, unless it is set. Growing pays for each page's first use.
+const SHARD_CACHE_BYTES_MAX: usize = 1 << 30;
+/// The least cache of a shard in one log directory.
+const STORE_CACHE_BYTES_MIN: usize = 4 << 20;
+
 /// The capacities of one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizing {
@@ -39,6 +44,8 @@ pub struct Sizing {
     pub coordinator_bytes: usize,
     /// The largest decompressed batch.
     pub decompressed_bytes: usize,
+    /// The cache of all shards and log directories.
+    pub cache_bytes: usize,
 }
 
 fn connection_bytes(config: &BrokerConfig) -> usize {
@@ -55,7 +62,10 @@ impl Sizing {
         // With their reserve and the backlog, connections take 9/16. Logs that are written take 6/16.
         let connections_max = (descriptors / 32 * 15).max(1);
         let decompressed_bytes = (eighth / shards).clamp(64 << 20, STORED_BYTES_MAX as usize);
+        let cache_bytes = or(config.store.cache_bytes, eighth.min(shards * SHARD_CACHE_BYTES_MAX));
         Sizing {
+            cache_bytes: cache_bytes
+                .max(shards * (1 + config.more_dirs.len()) * STORE_CACHE_BYTES_MIN),
             memory_bytes,
             shards,
             connections_max,
@@ -82,6 +92,7 @@ impl Sizing {
     pub fn value_of(&self, setting: &str) -> Option<usize> {
         match setting {
             "memory.bytes" => Some(self.memory_bytes),
+            "log.cache.bytes" => Some(self.cache_bytes),
             "shard.queued.bytes.max" => Some(self.request_bytes),
             "shard.producers.max" => Some(self.producers / self.shards),
             "coordinator.state.bytes.max" => Some(self.coordinator_bytes),
@@ -91,7 +102,7 @@ impl Sizing {
     }
 
     /// The most bytes of each use of memory that clients can drive up. Partitions and metadata come on top.
-    pub fn worst_case(&self, config: &BrokerConfig) -> [(&'static str, usize); 8] {
+    pub fn worst_case(&self, config: &BrokerConfig) -> [(&'static str, usize); 9] {
         let with_reserve = |capacity: usize| capacity + reserve_of(capacity);
         let connections = with_reserve(self.connections(config.connections.max));
         // Responses stop at twice the capacity. One request and one response may exceed that.
@@ -106,6 +117,8 @@ impl Sizing {
             ("fetch sessions", self.shards * FETCH_SESSIONS_BYTES_MAX),
             ("decompressed batches", self.shards * 2 * self.decompressed_bytes),
             ("pending writes", journals * 2 * journal::Limits::default().waiting_bytes_max),
+            // Responses that are on their way may hold evicted batches.
+            ("cache", self.cache_bytes + self.cache_bytes / 4),
             ("idempotent producers", with_reserve(self.producers) * PRODUCER_BYTES),
             ("groups and transactions", with_reserve(self.coordinator_bytes)),
             ("compaction", 3 * config.engine.dedupe_bytes),
@@ -125,6 +138,7 @@ fn capacities_follow_the_machine_unless_they_are_set() {
     assert_eq!([small.connections_default, large.connections_default], [8_192, 9_375]);
     assert_eq!([small.connections(50_000), large.connections(50_000)], [50_000, 9_375]);
     assert!((380_000..450_000).contains(&small.producers), "{}", small.producers);
+    assert_eq!([small.cache_bytes, large.cache_bytes], [128 << 20, 8 << 30]);
     config.shard_producers_max = 1_000;
     assert_eq!(Sizing::new(&config, 4, 1_024).producers, 4_000);
 }

@@ -8,7 +8,6 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use engine::env::Slice;
 use engine::epochs::EpochEnd;
 use engine::ids::{LeaderEpoch, Offset, TopicId};
 use engine::time::Timestamp;
@@ -306,7 +305,7 @@ impl<E: NetEnv> Fetcher<E> {
             for part in &topic.partitions {
                 let Some(entry) = waiting.take(name, part.partition_index) else { continue };
                 let Some(fetched) = self.read(entry, &part, asked_at) else { continue };
-                let mut applying = Box::pin(self.apply(entry, fetched, answer.frame.buffer()));
+                let mut applying = Box::pin(self.apply(entry, fetched));
                 if future::poll_once(applying.as_mut()).await.is_none() {
                     pending.push(applying);
                 }
@@ -353,9 +352,9 @@ impl<E: NetEnv> Fetcher<E> {
         None
     }
 
-    async fn apply(&self, entry: &Entry<E>, fetched: Fetched<'_>, buffer: &Slice) {
+    async fn apply(&self, entry: &Entry<E>, fetched: Fetched<'_>) {
         let shard = &self.source.shard;
-        match entry.mirroring.on_records(&fetched, Some(buffer)).await {
+        match entry.mirroring.on_records(&fetched, None).await {
             Ok(0) => entry.on_fetched(&fetched, shard.env().now()),
             Ok(bytes) => {
                 entry.served.set(self.responses);

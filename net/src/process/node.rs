@@ -2,16 +2,17 @@
 //! last turn. Generic over the environment; the process around it is `process.rs`.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use coordinator::metadata::Metadata;
 use coordinator::quorum::Refusal;
 use engine::env::{Queue, Trouble};
-use engine::journal::{self, Journal};
 use engine::log::Mutant;
 use engine::mutants::armed;
 use engine::wait::Watch;
+use engine::{StoreError, journal};
 use futures_lite::future;
 use nix::libc;
 
@@ -123,9 +124,11 @@ pub async fn run_shard<E: NetEnv>(
     let control = control.map(|listener| listener.name);
     let surveys = answer_surveys(&process, async || survey::take(&shard).await);
     let mut stop = Box::pin(future::or(stop, surveys));
+    replay(&shard).await?;
     let controller = match index {
         0 => {
-            recover(&shard).await?;
+            // A log may have been on any shard before.
+            let _ = shard.0.phase.replayed.reach(count as u64 - 1).await;
             shard.prepare().await?;
             let access = metadata::start(&shard).await?;
             let mut bindings = bindings;
@@ -181,6 +184,10 @@ pub async fn run_shard<E: NetEnv>(
             None
         }
     };
+    for (_, store) in shard.0.stores.working().filter(|(_, store)| store.has_lost_records()) {
+        // The controller knows by now. After a failure the next start tells it again.
+        let _ = store.acknowledge_loss().await;
+    }
     env.spawn(Queue::Request, server::guard::run(shard.clone()));
     maintenance::begin(&shard);
     if shard.options().quorum.is_some() {
@@ -219,30 +226,68 @@ pub async fn run_shard<E: NetEnv>(
     Ok(())
 }
 
-/// Restores the log data of all shards that a crash has lost.
+/// Restores the log data of all shards that a crash has lost. A broker's shards share this work instead.
 pub async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
-    let stores = &shard.0.stores;
-    for (at, dir) in stores.dirs.all.iter().enumerate().filter(|(_, dir)| !dir.has_failed()) {
-        let mutant = shard.options().journal.mutant;
-        let dir = if armed(mutant) == Some(Mutant::ReplayOtherDevice) {
-            &stores.dirs.all[0]
-        } else {
-            dir
-        };
-        match journal::recover(shard.env(), &dir.path, mutant).await {
-            Ok(replayed) if replayed.lacked_bytes > 0 => {
-                let (dir, bytes) = (dir.path.display(), replayed.lacked_bytes);
-                tracing::info!(%dir, bytes, "restored log data from the journal");
-            }
-            Ok(_) => {}
-            // A lack of room or descriptors must not brand a sound directory.
-            Err(error) if at == 0 || Trouble::of(&error) != Trouble::Device => {
-                return Err(NodeError::Journal(error));
-            }
-            Err(error) => stores.fail(at, &format!("reading its journal back: {error}")),
-        }
+    let (stores, mutant) = (&shard.0.stores, shard.options().journal.mutant);
+    for (at, _) in stores.working() {
+        let replayed = journal::recover(shard.env(), &stores.dirs.all[at].path, mutant).await;
+        on_replayed(shard, at, replayed)?;
     }
     Ok(())
+}
+
+/// Replays this shard's share of the journals, in all directories at once, and tells shard 0.
+async fn replay<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
+    let stores = &shard.0.stores;
+    let each = stores.working().map(|(at, store)| async move {
+        if at > 0 && armed(shard.options().journal.mutant) == Some(Mutant::ReplayOtherDevice) {
+            let own = stores.dirs.all[at].path.join(journal::DIR).join(shard.0.index.to_string());
+            let _ = shard.env().remove(&own).await;
+        }
+        on_replayed(shard, at, store.replay().await.map_err(cause))
+    });
+    together(each.collect()).await.into_iter().collect::<Result<(), _>>()?;
+    let has_lost = stores.working().any(|(_, store)| store.has_lost_records());
+    let is_other = shard.0.index > 0;
+    let tell = move |first: &Shard<E>| {
+        let phase = &first.0.phase;
+        phase.has_lost_records.update(|before| before || has_lost);
+        phase.replayed.raise(phase.replayed.value() + u64::from(is_other));
+    };
+    match is_other {
+        true => _ = shard.call(0, async move |first| tell(first)).answer().await,
+        false => tell(shard),
+    }
+    Ok(())
+}
+
+fn on_replayed<E: NetEnv>(
+    shard: &Shard<E>,
+    at: usize,
+    replayed: io::Result<journal::Replayed>,
+) -> Result<(), NodeError> {
+    let stores = &shard.0.stores;
+    match replayed {
+        Ok(replayed) if replayed.lacked_bytes > 0 => {
+            let (dir, bytes) = (stores.dirs.all[at].path.display(), replayed.lacked_bytes);
+            tracing::info!(%dir, bytes, "restored log data from the journal");
+        }
+        Ok(_) => {}
+        // A lack of room, descriptors or threads must not brand a sound directory.
+        Err(error) if at == 0 || Trouble::of(&error) != Trouble::Device => {
+            return Err(NodeError::Journal(error));
+        }
+        Err(error) => stores.fail(at, &format!("reading its journal back: {error}")),
+    }
+    Ok(())
+}
+
+/// The system's error behind a store's.
+fn cause(error: StoreError) -> io::Error {
+    match error {
+        StoreError::Io { source, .. } => source,
+        other => io::Error::other(other),
+    }
 }
 
 /// Takes a log directory offline when its device fails. A failure of the first ends the process.
@@ -273,8 +318,9 @@ async fn vote_lost<E: NetEnv>(voter: Option<&Metadata<E>>) -> Result<(), NodeErr
     // The consensus library passes the failure on as text. A full device is sound, so the next
     // start must still trust its data. The same holds for a device with an older state than other
     // nodes remember.
-    let passes = [libc::ENOSPC, libc::EDQUOT, libc::EMFILE, libc::ENFILE]
-        .map(|code| io::Error::from_raw_os_error(code).to_string());
+    let passes =
+        [libc::ENOSPC, libc::EDQUOT, libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EAGAIN]
+            .map(|code| io::Error::from_raw_os_error(code).to_string());
     let is_old = why.contains(&Refusal::OldCopy.to_string());
     let passes = is_old || passes.iter().any(|text| why.contains(text));
     Err(if passes { NodeError::Vote(why) } else { NodeError::Disk(why) })
@@ -357,27 +403,23 @@ pub async fn run_coordinator<E: NetEnv>(
 }
 
 impl<E: NetEnv> Shard<E> {
-    /// Opens the journals, after which logs may be opened. Runs after shard 0's crash recovery.
+    /// Starts the stores, after which logs may be opened. Runs after the crash recovery of all shards.
     pub async fn prepare(&self) -> Result<(), NodeError> {
-        let (env, stores, index) = (self.env(), &self.0.stores, self.0.index);
-        for (at, dir) in stores.dirs.all.iter().enumerate() {
-            let disk = &stores.shared(at).disk;
-            if dir.has_failed() {
-                disk.fail("it could not be used at the start");
-                continue;
-            }
-            match Journal::open(env, &dir.path, index, disk, self.options().journal).await {
-                Ok(journal) => {
-                    self.metrics().writes(journal.writes());
-                    stores.shared(at).set_journal(journal);
+        let (env, stores) = (self.env(), &self.0.stores);
+        for (at, store) in stores.working() {
+            match store.start().await.map_err(cause) {
+                Ok(()) => {
+                    self.metrics().add_store(store);
+                    stores.dirs.all[at].is_direct.store(store.is_direct(), Ordering::Release);
                 }
-                Err(error) if Trouble::of(&error) == Trouble::Full => {
-                    tracing::warn!(dir = %dir.path.display(),
-                        "there is no room for a journal: each partition is flushed by itself");
+                Err(error) if at == 0 || Trouble::of(&error) != Trouble::Device => {
+                    return Err(NodeError::Journal(error));
                 }
-                Err(error) if at == 0 => return Err(NodeError::Journal(error)),
-                Err(error) => disk.fail(&format!("opening its journal: {error}")),
+                Err(error) => store.shared().disk.fail(&format!("opening its journal: {error}")),
             }
+        }
+        for (at, _) in stores.dirs.all.iter().enumerate().filter(|(_, dir)| dir.has_failed()) {
+            stores.shared(at).disk.fail("it could not be used at the start");
         }
         for one in stores.look(env, |id| self.owns(id)).await.map_err(NodeError::Journal)? {
             self.0.partitions.settle_twice(self, one).await;
@@ -422,8 +464,8 @@ impl<E: NetEnv> Shard<E> {
         if failed > 0 {
             return Err(NodeError::Unclean(failed));
         }
-        for journal in self.0.stores.journals() {
-            journal.close().await.map_err(NodeError::Journal)?;
+        for (_, store) in self.0.stores.working() {
+            store.close().await.map_err(cause).map_err(NodeError::Journal)?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use engine::env::{Queue, Slice};
+use engine::env::Queue;
 use engine::ids::{BrokerEpoch, BrokerId, TopicPartition};
 use engine::time::Instant;
 use engine::wait::Watch;
@@ -264,7 +264,7 @@ impl<E: NetEnv> Upstream<E> {
             // The next request continues where this response ends, before the response is applied.
             self.woken();
             self.carrying.set(true);
-            self.carry_all_out(&deliveries, answer.buffer()).await;
+            self.carry_all_out(&deliveries).await;
             self.carrying.set(false);
             self.woken();
             self.wait_for_journals(&deliveries).await;
@@ -300,10 +300,10 @@ impl<E: NetEnv> Upstream<E> {
 
     /// Applies one response completely before the next is read, which keeps each partition's order.
     /// Partitions that wait for the device wait concurrently.
-    async fn carry_all_out(&self, deliveries: &[Delivery<&[u8]>], buffer: &Slice) {
+    async fn carry_all_out(&self, deliveries: &[Delivery<&[u8]>]) {
         let mut waiting = Vec::new();
         for delivery in deliveries {
-            let mut one = Box::pin(self.carry_out(delivery, buffer));
+            let mut one = Box::pin(self.carry_out(delivery));
             if future::poll_once(one.as_mut()).await.is_none() {
                 waiting.push(one);
             }
@@ -316,7 +316,7 @@ impl<E: NetEnv> Upstream<E> {
         .await;
     }
 
-    async fn carry_out(&self, delivery: &Delivery<&[u8]>, buffer: &Slice) {
+    async fn carry_out(&self, delivery: &Delivery<&[u8]>) {
         let AnswerPart { id, .. } = delivery.answer;
         let Some(partition) = self.shard.0.partitions.opened(id) else {
             return self.fetcher.borrow_mut().remove(id);
@@ -324,7 +324,7 @@ impl<E: NetEnv> Upstream<E> {
         if partition.log().end() < delivery.answer.aged {
             self.shard.0.producers.request();
         }
-        let accepted = partition.accept_within(delivery, Some(buffer)).await;
+        let accepted = partition.accept(delivery).await;
         let now = self.shard.env().now();
         let mut fetcher = self.fetcher.borrow_mut();
         // A partition that now follows another leader leaves this stream.

@@ -1,5 +1,5 @@
 //! A whole request in memory. Crosses lanes: `Arc`-backed, so that a produce for another shard
-//! moves a pointer, and a log writes its batches from where they were received.
+//! moves a pointer.
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl Frame {
         Frame { bytes: Slice::from(bytes).part(request), _held: held.map(Arc::new) }
     }
 
-    /// Its bytes, for a log to keep. They then count for that log's device.
+    /// Its bytes as a shared buffer.
     pub fn buffer(&self) -> &Slice {
         &self.bytes
     }

@@ -13,7 +13,7 @@ const STAGES: [(&str, &str, &str); 11] = [
     ("receive a request in parts", REQUESTS, r#"api="Produce",stage="receive""#),
     ("append", REQUESTS, r#"api="Produce",stage="local""#),
     ("… check a batch", REQUESTS, r#"api="Produce",stage="check""#),
-    ("… write it to the page cache", REQUESTS, r#"api="Produce",stage="write""#),
+    ("… copy it to the cache", REQUESTS, r#"api="Produce",stage="write""#),
     ("until synced and replicated as asked", REQUESTS, r#"api="Produce",stage="remote""#),
     ("… sync the journal", "ringbolt_journal_write_duration_seconds", ""),
     ("send the acknowledgement", REQUESTS, r#"api="Produce",stage="send""#),

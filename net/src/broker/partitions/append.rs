@@ -504,7 +504,6 @@ fn append<E: NetEnv>(
     guard: Option<Guard>,
 ) -> Result<Ticket, Failure> {
     let acks = call.acks;
-    let batch = &batch.within(call.frame.buffer());
     if batch.producer().is_some_and(|it| !producers::admit(shard, partition, call.tenant, it)) {
         return Err(Failure::Request(ErrorCode::PolicyViolation, TOO_MANY_PRODUCERS));
     }

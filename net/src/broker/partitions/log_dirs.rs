@@ -23,7 +23,8 @@ use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use engine::journal::Journal;
 use engine::log::moving::{has_mark, unfinished};
 use engine::log::recovery::Expected;
-use engine::log::{Bounds, Disk, Log, OpenError, Recovered, Shared, Volume};
+use engine::log::{Bounds, Log, OpenError, Recovered, Shared, Volume};
+use engine::{Store, StoreOptions};
 
 use crate::broker::extents::Extents;
 use crate::broker::files::{discarded, remove_files};
@@ -41,9 +42,11 @@ pub struct LogDir {
     failed: AtomicBool,
     /// It could not be used when the process began, so [`LogDirs::lacks`] accounts for it.
     was_offline: bool,
+    /// Its segments are written by direct I/O.
+    pub(crate) is_direct: AtomicBool,
     /// A shard has reported its failure.
     reported: AtomicBool,
-    /// See [`Disk::sharing`].
+    /// See [`StoreOptions::volume`].
     volume: Arc<Volume>,
 }
 
@@ -57,6 +60,7 @@ impl LogDir {
             partitions,
             failed: AtomicBool::new(has_failed),
             was_offline: has_failed,
+            is_direct: AtomicBool::new(false),
             reported: AtomicBool::new(has_failed),
             volume: Arc::default(),
         }
@@ -100,6 +104,16 @@ impl LogDirs {
         }
     }
 
+    /// How the segments of the working directories are written, once a shard has started.
+    pub(crate) fn io_mode(&self) -> &'static str {
+        let working = self.all.iter().filter(|dir| !dir.has_failed());
+        match Vec::from_iter(working.map(|dir| dir.is_direct.load(Ordering::Acquire))) {
+            all if !all.contains(&true) => "buffered I/O",
+            all if !all.contains(&false) => "direct I/O",
+            _ => "direct I/O in some directories and buffered I/O in the others",
+        }
+    }
+
     /// Whether all `shards` have checked their partitions and none is missing. A broker that stops
     /// earlier does not know.
     pub fn is_whole(&self, shards: usize) -> bool {
@@ -122,7 +136,7 @@ pub(crate) struct Twice {
 pub(crate) struct Stores<E: Env> {
     pub dirs: Arc<LogDirs>,
     /// By directory.
-    shared: Vec<Shared<E>>,
+    stores: Vec<Store<E>>,
     extents: Vec<Extents>,
     /// The directory of each partition, where there are several.
     places: RefCell<BTreeMap<TopicPartition, usize>>,
@@ -141,22 +155,25 @@ pub(crate) struct Stores<E: Env> {
 }
 
 impl<E: Env> Stores<E> {
-    pub fn new(dirs: Arc<LogDirs>, bounds: Bounds) -> Stores<E> {
-        // The directories divide the shard's open files.
+    /// The `options` are for the whole shard.
+    pub fn new(env: &E, dirs: Arc<LogDirs>, mut options: StoreOptions) -> Stores<E> {
+        // The directories divide the shard's open files and its cache.
+        let bounds = options.bounds;
         let part = |files: usize| (files / dirs.all.len()).max(1);
         let (old_files_max, written_files_max) =
             (part(bounds.old_files_max), part(bounds.written_files_max));
-        let bounds = Bounds { old_files_max, written_files_max, ..bounds };
+        options.bounds = Bounds { old_files_max, written_files_max, ..bounds };
+        options.cache_bytes = part(options.cache_bytes);
         let on = |dir: &LogDir| {
-            Shared::on(Disk::sharing(dir.volume.clone()), bounds)
-                .with_write_behind(Default::default())
+            options.volume = dir.volume.clone();
+            Store::new(env, &dir.path, options.clone())
         };
-        let shared = dirs.all.iter().map(on).collect();
+        let stores = dirs.all.iter().map(on).collect();
         Stores {
             may_lack: Cell::new(dirs.lacks || dirs.all.len() > 1),
             extents: dirs.all.iter().map(|_| Extents::default()).collect(),
             dirs,
-            shared,
+            stores,
             places: RefCell::default(),
             first: RefCell::default(),
             missed: RefCell::default(),
@@ -168,13 +185,17 @@ impl<E: Env> Stores<E> {
 
     /// The state that the logs of a directory share.
     pub fn shared(&self, at: usize) -> &Shared<E> {
-        &self.shared[at]
+        self.stores[at].shared()
+    }
+
+    /// The stores of the directories that can be used, each with its directory's index.
+    pub fn working(&self) -> impl Iterator<Item = (usize, &Store<E>)> {
+        self.stores.iter().enumerate().filter(|(at, _)| !self.dirs.all[*at].has_failed())
     }
 
     /// The directories that can be used.
     pub fn usable(&self) -> impl Iterator<Item = (&Path, &Shared<E>)> {
-        let all = self.dirs.all.iter().zip(&self.shared).filter(|(dir, _)| !dir.has_failed());
-        all.map(|(dir, shared)| (&*dir.path, shared))
+        self.working().map(|(at, store)| (&*self.dirs.all[at].path, store.shared()))
     }
 
     /// The journals that work.
@@ -184,13 +205,13 @@ impl<E: Env> Stores<E> {
 
     /// Marks a directory as failed.
     pub fn fail(&self, at: usize, why: &str) {
-        self.shared[at].disk.fail(why);
+        self.shared(at).disk.fail(why);
         self.dirs.all[at].failed.store(true, Ordering::Release);
     }
 
     /// Whether this shard or another knows that a directory has failed.
     pub fn has_failed(&self, at: usize) -> bool {
-        self.dirs.all[at].has_failed() || self.shared[at].disk.has_failed()
+        self.dirs.all[at].has_failed() || self.shared(at).disk.has_failed()
     }
 
     /// Finds out where the partitions are that this shard `owns`; returns those that are in two places.
@@ -271,7 +292,7 @@ impl<E: Env> Stores<E> {
     /// The directory of a partition, and the state its logs share. Assigns one to a new partition.
     pub fn of(&self, id: TopicPartition) -> (PathBuf, &Shared<E>) {
         let at = self.place(id).unwrap_or_else(|| self.assign(id, &[]));
-        (partition_dir(&self.dirs.all[at].path, id), &self.shared[at])
+        (partition_dir(&self.dirs.all[at].path, id), self.shared(at))
     }
 
     /// Assigns a directory to a new partition, if possible one that has room.
@@ -421,7 +442,7 @@ impl<E: Env> Stores<E> {
             // The topic has been deleted meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) if Trouble::of(&error) == Trouble::Device => {
-                self.shared[at].disk.fail(&format!("using the inventory: {error}"));
+                self.shared(at).disk.fail(&format!("using the inventory: {error}"));
                 Ok(None)
             }
             result => result.map(Some),
@@ -613,7 +634,8 @@ mod tests {
         let id = TopicPartition { topic: TopicId::random(1, 2), partition: PartitionIndex(0) };
         let mut all = Vec::from(["/a", "/b"].map(|path| LogDir::new(Path::new(path), false)));
         all[1].returns = b_returns;
-        let stores = Stores::<SimEnv>::new(Arc::new(LogDirs::new(all)), Bounds::default());
+        let stores =
+            Stores::<SimEnv>::new(&env, Arc::new(LogDirs::new(all)), StoreOptions::default());
         let twice = node.run(async {
             for dir in ["/a", "/b"] {
                 env.create_dir(&partition_dir(Path::new(dir), id)).await.unwrap();

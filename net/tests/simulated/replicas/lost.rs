@@ -131,6 +131,8 @@ fn a_checkpoint_of_an_empty_log_does_not_hide_the_loss_of_its_segment() {
         let log = world.partition(VICTIM, id).expect("it is open").log().clone();
         log.delete_before(log.end(), log.end()).await.expect("a healthy disk");
         produce_to_all(&world, &[id], -1, b"kept").await;
+        // Until both followers have stored the new start. One that has would not lower it again.
+        world.sleep(500).await;
         end_all(&world, id).await;
         assert!(world.machine(VICTIM).disk().orphan(&log.dir().join(format!("{:020}.log", 1))));
         begin_all(&world).await;

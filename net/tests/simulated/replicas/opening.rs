@@ -129,8 +129,8 @@ fn a_follower_whose_truncation_meets_damage_is_rebuilt() {
         let (log, batch) = (follower.log(), world.bytes(BROKERS[2], ids[0]).await);
         let batch = engine::batch::check_trusted(&batch).expect("sound");
         log.append(&batch, follower.epoch()).expect("it diverges");
-        // Until the file has both batches.
-        world.sleep(500).await;
+        // Until only the file has both batches.
+        world.sleep(61_000).await;
         assert!(
             world.machine(BROKERS[2]).disk().rot(&log.dir().join(format!("{:020}.log", 0)), 8 * 70)
         );

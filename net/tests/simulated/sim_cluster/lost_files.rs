@@ -69,7 +69,10 @@ impl Harm {
         };
         if matches!(self, Harm::MiddleShortened | Harm::NewestShortened) {
             let file = env.open(path, Open::Write).expect("it is listed");
-            file.truncate(bytes.len() as u64 * 3 / 4).expect("a healthy disk");
+            // Zeros may follow the batches.
+            let batches = engine::batch::batches(bytes).map_while(Result::ok);
+            file.truncate(batches.map(|it| it.size() as u64).sum::<u64>() * 3 / 4)
+                .expect("a healthy disk");
         } else {
             assert!(node.disk().orphan(path));
         }

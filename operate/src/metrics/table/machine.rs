@@ -86,8 +86,35 @@ pub const STORAGE: &[Metric] = &[
         ..PLAIN
     },
     Metric {
+        name: "ringbolt_journal_size_bytes",
+        help: "Bytes of the journals' files. They grow with the load, up to log.journal.bytes in each directory.",
+        read: |node, out| out.one(node.metrics.stores(|it| &it.journal)),
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_cache_size_bytes",
+        help: "Memory that holds the newest batches. It grows with the load, up to log.cache.bytes.",
+        read: |node, out| out.one(node.metrics.stores(|it| &it.cache)),
+        panels: &[Graph("Cache size", "bytes", "sum by (instance) (@{})")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_cache_hit_bytes_total",
+        help: "Bytes that consumers, followers and coordinators have read from the cache.",
+        read: |node, out| out.one(node.metrics.stores(|it| &it.hit_bytes)),
+        panels: &[Graph("Reads from the cache", "Bps", "sum by (instance) (rate(@{}[]))")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_cache_missed_bytes_total",
+        help: "Bytes that they have read from segment files instead, through the page cache.",
+        read: |node, out| out.one(node.metrics.stores(|it| &it.missed_bytes)),
+        panels: &[Graph("Reads from segment files", "Bps", "sum by (instance) (rate(@{}[]))")],
+        ..PLAIN
+    },
+    Metric {
         name: "ringbolt_log_flush_duration_seconds",
-        help: "Time of flushes from the page cache to a device.",
+        help: "Time of flushes of files to a device.",
         read: |node, out| out.histogram(&[], &node.flushes, Fine),
         panels: &[Graph(
             "Log flush, p99",
