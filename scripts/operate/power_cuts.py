@@ -1,0 +1,138 @@
+"""Cuts the power under one busy broker, again and again: every record acknowledged with acks=all is there afterwards.
+
+    unshare --mount power_cuts.py ext4|xfs CUTS      as root, with the Python of `scripts/clients/install python`
+
+The disk has two layers, as in scripts/chaos.d/lab: the broker's file system lies in an image on another one. Shutting
+that one down loses all that the broker's has not flushed. Small batches take the journal, large ones bypass it, and
+some wait only as with acks=1. Segments roll often.
+"""
+
+import fcntl
+import os
+import random
+import struct
+import subprocess
+import sys
+import time
+import zlib
+from functools import partial
+from pathlib import Path
+
+from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
+from nodes import Cluster, until
+
+PARTITIONS = 24
+FS_IOC_SHUTDOWN, NOLOGFLUSH = 0x8004587D, 2
+# Each topic gets this many cuts, so that the image stays small.
+CUTS_PER_TOPIC = 5
+
+Checksums = dict[tuple[int, int], int]
+
+
+def shell(*words: object) -> bool:
+    return subprocess.run([str(word) for word in words], capture_output=True, check=False).returncode == 0
+
+
+class Disk:
+    def __init__(self, home: Path, file_system: str) -> None:
+        self.below, self.platter, self.mounted = home / "below", home / "platter", home / "mounted"
+        self.platter.mkdir()
+        self.mounted.mkdir()
+        assert shell("truncate", "--size=5G", self.below) and shell("mkfs.ext4", "-q", self.below)
+        assert shell("mount", "-o", "loop", self.below, self.platter)
+        image = self.platter / "image"
+        assert shell("truncate", "--size=4G", image) and shell(f"mkfs.{file_system}", "-q", image)
+        assert shell("sync", "--file-system", image) and shell("mount", "-o", "loop", image, self.mounted)
+
+    def cut(self) -> None:
+        descriptor = os.open(self.platter, os.O_RDONLY)
+        fcntl.ioctl(descriptor, FS_IOC_SHUTDOWN, struct.pack("I", NOLOGFLUSH))
+        os.close(descriptor)
+
+    def unmount(self) -> None:
+        for path in self.mounted, self.platter:
+            until(partial(shell, "umount", path), f"the unmounting of {path}")
+
+    def remount(self) -> None:
+        self.unmount()
+        assert shell("mount", "-o", "loop", self.below, self.platter)
+        assert shell("mount", "-o", "loop", self.platter / "image", self.mounted)
+
+
+def write(address: str, topic: str, acked: Checksums, dice: random.Random) -> list[Producer]:
+    """Produces for a moment, and returns the producers while they still have requests in flight."""
+
+    def delivered(error: KafkaError | None, message: Message) -> None:
+        if error is None:
+            acked[message.partition() or 0, message.offset() or 0] = zlib.crc32(message.value() or b"")
+
+    settings = {"bootstrap.servers": address, "linger.ms": 0, "retries": 0, "log_level": 0}
+    synced, written = Producer({**settings, "acks": "all"}), Producer({**settings, "acks": 1})
+    before, end = len(acked), float("inf")
+    while time.monotonic() < end:
+        if len(synced) < 50:
+            size = dice.choice([10, 300, 5_000, 5_000, 20_000, 300_000])
+            value = dice.randbytes(size) if dice.random() < 0.9 else bytes(size)
+            synced.produce(topic, value, partition=dice.randrange(PARTITIONS), on_delivery=delivered)
+            written.produce(topic, dice.randbytes(dice.randrange(3_000)), partition=dice.randrange(PARTITIONS))
+        synced.poll(0.0005)
+        written.poll(0)
+        if len(acked) > before:
+            end = min(end, time.monotonic() + 0.05 + dice.random())
+    return [synced, written]
+
+
+def read(address: str, topic: str) -> Checksums:
+    settings = {"bootstrap.servers": address, "group.id": "none", "enable.auto.commit": False}
+    consumer = Consumer({**settings, "enable.partition.eof": True, "check.crcs": True, "fetch.wait.max.ms": 10})
+    consumer.assign([TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
+    found: Checksums = {}
+    ended: set[int | None] = set()
+    while len(ended) < PARTITIONS:
+        message = consumer.poll(60)
+        assert message is not None, f"only {sorted(map(str, ended))} can be read to their end"
+        if error := message.error():
+            assert error.code() == KafkaError._PARTITION_EOF, error
+            ended.add(message.partition())
+        else:
+            found[message.partition() or 0, message.offset() or 0] = zlib.crc32(message.value() or b"")
+    consumer.close()
+    return found
+
+
+def main(file_system: str, cuts: int) -> None:
+    cluster = Cluster(settings={"log.segment.bytes": 2 << 20})
+    node, disk, dice = cluster[1], Disk(cluster.home, file_system), random.Random(cuts)
+    node.settings["log.dirs"] = disk.mounted / "data"
+    acked: Checksums = {}
+    total = 0
+    with cluster:
+        assert "writing by direct I/O" in node.log.read_text()
+        for cut in range(cuts):
+            topic = f"t{cut // CUTS_PER_TOPIC}"
+            if cut % CUTS_PER_TOPIC == 0:
+                if cut > 0:
+                    cluster.run("topic", "delete", f"t{cut // CUTS_PER_TOPIC - 1}", "--yes")
+                cluster.run("topic", "create", topic, "--partitions", PARTITIONS)
+                total += len(acked)
+                acked.clear()
+            producers = write(node.address, topic, acked, dice)
+            disk.cut()
+            node.kill()
+            for producer in producers:
+                producer.poll(0)
+                producer.purge()
+            disk.remount()
+            node.settings["shards"] = dice.randint(1, 3)
+            node.start()
+            found = read(node.address, topic)
+            lost = [place for place, checksum in acked.items() if found.get(place) != checksum]
+            assert not lost, f"cut {cut} has lost {len(lost)} records, first {lost[0]}"
+            assert "ERROR" not in node.log.read_text(), node.log.read_text()
+        assert node.stop() == 0
+        disk.unmount()
+    print(f"ok   {cuts} power cuts on {file_system} lost none of {total + len(acked)} acknowledged records")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], int(sys.argv[2]))
