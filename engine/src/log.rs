@@ -677,6 +677,8 @@ impl<E: Env> Log<E> {
     async fn settle(&self) -> io::Result<()> {
         self.0.trim_active(&mut self.0.state.borrow_mut(), 0);
         self.0.flush_files().await?;
+        // The trim may have opened the file without a claim, and a drain closes more logs than there are descriptors.
+        self.0.state.borrow().active().close_output();
         self.0.place.iter().for_each(|place| place.is_settled.set(true));
         let stored = self.0.checkpoint.get();
         let knows_committed = stored.committed.max(stored.start) >= self.committed();

@@ -244,6 +244,11 @@ impl<E: Env> Segment<E> {
         }
     }
 
+    /// Closes the writer's handle. All batches must be flushed.
+    pub fn close_output(&self) {
+        self.output.take();
+    }
+
     /// Closes the file of a log that has ended, even if it is not flushed.
     pub fn let_go(&self) {
         self.file.take();
