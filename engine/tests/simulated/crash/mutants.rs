@@ -62,7 +62,16 @@ fn scenario(mutant: Mutant) -> Scenario {
                 world.after(End::Kill)
             }
         }
-        Mutant::CutUnsynced | Mutant::CutForwards | Mutant::KeepCutEpochs | Mutant::ForgetCut => {
+        // It shows only in a truncation that removes three segments.
+        Mutant::CutForwards => |seed, mutant| {
+            let make = |seed| {
+                let mut world = World::truncating(seed, mutant);
+                (world.steps, world.config.segment_bytes) = (20, 300);
+                world
+            };
+            crash_each(seed, &make).map(drop)
+        },
+        Mutant::CutUnsynced | Mutant::KeepCutEpochs | Mutant::ForgetCut => {
             |seed, mutant| crash_each(seed, &|seed| World::truncating(seed, mutant)).map(drop)
         }
         Mutant::SplitUnannounced => {
