@@ -73,12 +73,12 @@ impl Broker {
         Broker::start_with(data, &[])
     }
 
-    /// Starts one with these variables.
+    /// Starts one with these variables. Its cache is the smallest, so that its memory shows what clients
+    /// hold, and older records come from their files.
     fn start_with(data: &Path, variables: &[(&str, &str)]) -> Broker {
-        Broker::start_by(
-            Command::new(env!("CARGO_BIN_EXE_ringbolt")).envs(variables.iter().copied()),
-            data,
-        )
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt"));
+        command.env("RINGBOLT_LOG_CACHE_BYTES", "1").envs(variables.iter().copied());
+        Broker::start_by(&mut command, data)
     }
 
     fn start_by(command: &mut Command, data: &Path) -> Broker {
