@@ -13,8 +13,8 @@ use crate::ids::Offset;
 use crate::log::holes::Holes;
 use crate::segment::SECTOR;
 
-/// Bytes that are read at once.
-const PIECE_BYTES: u64 = 1 << 20;
+/// Bytes that are read at once. After a kill, all logs read their reserved space at the same time.
+const PIECE_BYTES: u64 = 128 << 10;
 /// Linux ends a write that it breaks off, and a file that it has partly written back, at a multiple of this.
 const PAGE_BYTES: u64 = 4096;
 /// Where a batch's length, magic and checksum stand, and where what it covers begins.
