@@ -9,12 +9,12 @@
 //! A *frame* is the entries of one write. A *part* is a file of frames. A *mark* is a log's end after
 //! one of its entries: the log has come so far once the frame is written.
 //!
-//! There are two [write-ahead logs](wal) of this form. The *synced* one survives a power cut, and answers
+//! There are two write-ahead logs (`wal`) of this form. The *synced* one survives a power cut, and answers
 //! acks=all. The *buffered* one stays in the page cache, survives the process, and answers acks=1.
 //! While a write is in flight the next frame fills: that is the group commit, across partitions, and
 //! its cost does not grow with their number. Bulk bypasses the synced one ([`log::WriteBehind`]).
 //!
-//! The [`checkpointer`] frees the oldest parts, and [`parts`] adds, wipes and removes files. So the
+//! The `checkpointer` frees the oldest parts, and `parts` adds, wipes and removes files. So the
 //! journal grows with the load, and keeps no record for a minute.
 //!
 //! After a crash [`recover`] puts the missing bytes into the segments, before any log is opened. It

@@ -240,7 +240,8 @@ impl<E: Env> Segment<E> {
             self.file.take();
         }
         if !self.dirty.get() {
-            self.output.take();
+            // A flush in flight has cleared `dirty`, and still needs the handle's last block to be known.
+            self.output.borrow_mut().take_if(|output| Rc::strong_count(output) == 1);
         }
     }
 

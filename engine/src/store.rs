@@ -16,11 +16,13 @@ use crate::log::{Disk, Log, Shared};
 use crate::wait::Turns;
 
 mod error;
+mod mutant;
 mod options;
 mod records;
 mod usage;
 
 pub use error::StoreError;
+pub use mutant::StoreMutant;
 pub use options::{IoMode, StoreOptions};
 pub use records::{OwnedRecord, StoreLog};
 pub use usage::{Figure, Usage};

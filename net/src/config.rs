@@ -122,8 +122,6 @@ pub struct BrokerConfig {
     pub shard_producers_max: usize,
     /// Further limits.
     pub limits: limits::LimitsConfig,
-    /// How the logs are stored.
-    pub store: store::StoreConfig,
     /// Most record bytes in one fetch response; its first batch is always whole.
     pub fetch_bytes_max: usize,
     /// Most incremental fetch sessions of the broker.
@@ -177,7 +175,6 @@ impl Default for BrokerConfig {
             shard_queued_bytes_max: 0,
             shard_producers_max: 0,
             limits: Default::default(),
-            store: Default::default(),
             fetch_bytes_max: 55 << 20,
             fetch_sessions_max: 1000,
             describe_partitions_max: 2000,

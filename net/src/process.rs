@@ -17,6 +17,7 @@ use crate::broker::calls::ShardEnds;
 use crate::broker::log_dirs::LogDirs;
 use crate::broker::mesh::Ends;
 use crate::broker::shard::{Options, QuorumOptions};
+use crate::config::store::StoreConfig;
 use crate::config::{BrokerConfig, Resolved};
 use crate::env::lane::{LaneRx, LaneTx, lane};
 use crate::env::port::Binding;
@@ -190,7 +191,8 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
     let options = Options::new(resolved, ClusterId::new(&identity.cluster), shards);
     if serves {
         let sizing = options.sizing;
-        let worst_case: usize = sizing.worst_case(&options.broker).iter().map(|it| it.1).sum();
+        let uses = sizing.memory_uses(&options.broker, &StoreConfig::of(&options.settings));
+        let worst_case: usize = uses.iter().map(|it| it.1).sum();
         tracing::info!(
             memory_mib = sizing.memory_bytes >> 20,
             worst_case_mib = worst_case >> 20,

@@ -17,6 +17,8 @@ use super::parts::{Parts, wait_for_change};
 use super::wal::Wal;
 use crate::env::{Env, File, patiently};
 use crate::log::{Mark, Mutant};
+use crate::mutants::is_active;
+use crate::store::StoreMutant;
 
 /// A part is freed when its first frame is so old.
 const LIVE_MAX: Duration = Duration::from_secs(15);
@@ -107,7 +109,7 @@ async fn free<E: Env>(wal: &Wal<E>, count: usize) -> io::Result<()> {
     if let Some(why) = wal.disk.failed() {
         return Err(io::Error::other(why));
     }
-    if !wal.has(Mutant::ReuseUnannounced) {
+    if !is_active(StoreMutant::ReuseUnannounced) {
         wal.header.advance(wal.kind, live_from).await?;
     }
     let mut parts = wal.parts.borrow_mut();

@@ -15,7 +15,8 @@ use super::frame::{Header, Kind, OldHeader};
 use super::header::in_use;
 use crate::env::{BLOCK_ALIGN, Entry, Env, File, Open, patiently};
 use crate::log::Mutant;
-use crate::mutants::armed;
+use crate::mutants::{armed, is_active};
+use crate::store::StoreMutant;
 
 mod replay;
 mod scan;
@@ -161,7 +162,7 @@ impl<E: Env> Unreplayed<'_, E> {
                 let parts = Vec::from_iter(parts.map(|part| (dir.join(&part.name), part.len)));
                 let found = scan::parts(env, header, kind, &parts, mutant).await?;
                 // A power cut takes any of the buffered frames.
-                if kind == Kind::Synced && armed(mutant) != Some(Mutant::DamageAsTorn) {
+                if kind == Kind::Synced && !is_active(StoreMutant::DamageAsTorn) {
                     missing = found.missing_from(header.live_from[kind as usize]);
                 }
                 replayed.add(replay::run(env, data, &found).await?);

@@ -18,8 +18,8 @@ use crate::env::{BLOCK_ALIGN, Env, File, Queue};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
 use crate::log::{Disk, Mark, Mutant};
-use crate::mutants::armed;
-use crate::store::Usage;
+use crate::mutants::{armed, is_active};
+use crate::store::{StoreMutant, Usage};
 use crate::wait::{Gate, Watch};
 
 /// Largest frame, in bytes.
@@ -216,7 +216,7 @@ impl<E: Env> Wal<E> {
             let queue = async || {
                 let (mut frames, forget) = (self.frames.borrow_mut(), Entry::Forget { below });
                 let frame = self.add(&mut frames, name, &forget, 0, std::iter::empty())?;
-                frame.is_synced |= !self.has(Mutant::ForgetUnsynced);
+                frame.is_synced |= !is_active(StoreMutant::ForgetUnsynced);
                 Ok(frame.number)
             };
             let number = insist(&self.env, queue).await?;
@@ -286,7 +286,7 @@ impl<E: Env> Wal<E> {
             let Some(mut frame) = self.frames.borrow_mut().waiting.pop_front() else { break };
             assert_eq!(frame.number, number, "frames are written in order");
             if self.has(Mutant::AnswerEarly)
-                || self.has(Mutant::AnswerUnbuffered) && !frame.is_synced
+                || is_active(StoreMutant::AnswerUnbuffered) && !frame.is_synced
             {
                 self.tell_logs(&frame);
             }

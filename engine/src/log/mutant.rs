@@ -92,20 +92,6 @@ pub enum Mutant {
     IgnoreLostFiles,
     /// Recovery leaves a journal in place, so that the next recovery replays it again.
     ReviveJournal,
-    /// A direct write has zeros in place of the batches that its first block already held.
-    ForgetLastBlock,
-    /// Opening takes the length of a closed segment's file for that of its batches.
-    KeepPadding,
-    /// An entry of the buffered journal begins inside a sector, whose start a power cut may take.
-    BufferPartOfSector,
-    /// The buffered journal reports batches before the kernel has them.
-    AnswerUnbuffered,
-    /// The buffered journal forgets truncated batches only in the page cache.
-    ForgetUnsynced,
-    /// A part of the journal is used again while the header still counts on its frames.
-    ReuseUnannounced,
-    /// A damaged frame before valid ones is not reported.
-    DamageAsTorn,
 }
 
 impl Mutant {
@@ -152,15 +138,5 @@ impl Mutant {
         Mutant::AnswerUnwritten,
         Mutant::FlushUnwritten,
         Mutant::JournalOvertakesBulk,
-    ];
-
-    /// The further ones that the single log of a [`Store`](crate::Store) can expose. [`Mutant::KeepPadding`] and
-    /// [`Mutant::DamageAsTorn`] need files that were prepared for them.
-    pub const OF_STORE: &[Mutant] = &[
-        Mutant::ForgetLastBlock,
-        Mutant::BufferPartOfSector,
-        Mutant::AnswerUnbuffered,
-        Mutant::ForgetUnsynced,
-        Mutant::ReuseUnannounced,
     ];
 }

@@ -36,9 +36,11 @@ use crate::env::{Entry, Env, File, Trouble};
 use crate::epochs::Epochs;
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::journal::Place;
+use crate::mutants::is_active;
 use crate::producers::Producers;
 use crate::segment::index::Index;
 use crate::segment::{Segment, index_path, log_path, parse_index_name, parse_log_name};
+use crate::store::StoreMutant;
 use crate::time::Timestamp;
 use crate::wait::{Gate, Turns, Watch};
 
@@ -244,7 +246,7 @@ impl<E: Env> Log<E> {
             Box::pin(audit.check_segments(&Vec::from_iter(files))).await?;
         }
         scan.run(checkpoint.as_ref()).await?;
-        if !shared.bounds.has(Mutant::KeepPadding) {
+        if !is_active(StoreMutant::KeepPadding) {
             Box::pin(scan.trim_padding(&audit)).await?;
         }
         if let Some(facts) = facts {

@@ -94,6 +94,7 @@ impl<E: Env> Inner<E> {
         let output = self.output_of(&segment).await?;
         if is_new {
             // Retention rolls logs that nobody writes to.
+            drop(output);
             segment.close();
             self.shared.disk.look_again();
             self.on_stored(1, Offset::ZERO);
@@ -147,8 +148,7 @@ impl<E: Env> Inner<E> {
         if output.is_direct {
             self.reserve(segment, output, &range).await?;
         }
-        let forgetful = self.shared.bounds.has(Mutant::ForgetLastBlock);
-        output.write(parts, range.clone(), forgetful).await?;
+        output.write(parts, range.clone()).await?;
         segment.tail.borrow_mut().on_written(range.end);
         let mut state = self.state.borrow_mut();
         state.queue.reserved_bytes -= blocks_added(range.clone());

@@ -18,12 +18,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::disk::blocks_added;
-use super::{AppendError, Inner, Log, Mark, Mutant, State, segment_writer};
+use super::{AppendError, Inner, Log, Mark, State, segment_writer};
 use crate::batch::{Checked, Header};
 use crate::env::{BLOCK_ALIGN, Env, Queue};
 use crate::ids::Offset;
 use crate::journal::{At, Journal, Kind};
+use crate::mutants::is_active;
 use crate::segment::{SECTOR, Segment};
+use crate::store::StoreMutant;
 use crate::wait::{Closed, Watch};
 
 /// With less room than this beyond the reserve no write is deferred and no space reserved: a journal can only be
@@ -333,7 +335,7 @@ impl<E: Env> Inner<E> {
         let mut batches = tail.batches(from).peekable();
         while let Some((Range { start, end: mut to }, mut end)) = batches.next() {
             // After a power cut any frame may be missing. A replay must not restore half of a lost sector.
-            let is_partial = self.shared.bounds.has(Mutant::BufferPartOfSector);
+            let is_partial = is_active(StoreMutant::BufferPartOfSector);
             let sector = if is_partial { start } else { start - start % SECTOR };
             while let Some(next) = batches.next_if(|(next, _)| next.end - sector <= bytes_max) {
                 (to, end) = (next.0.end, next.1);

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use crate::env::memory::Pages;
 use crate::env::{BLOCK_ALIGN, Env, File, Slice};
+use crate::mutants::is_active;
+use crate::store::StoreMutant;
 use crate::time::Instant;
 
 /// A log reserves as many bytes as it has written within about this time …
@@ -72,18 +74,14 @@ impl<E: Env> Output<E> {
         if is_quiet { 0 } else { recent.max(RESERVED_WRITES_MIN * len).min(RESERVED_BYTES_MAX) }
     }
 
-    /// Writes `parts`, which come from a [tail](super::tail), at the end of the batches. If the write is `forgetful`,
-    /// it is a mutant's.
-    pub async fn write(
-        &self,
-        parts: Vec<Slice>,
-        range: Range<u64>,
-        forgetful: bool,
-    ) -> io::Result<()> {
+    /// Writes `parts`, which come from a [tail](super::tail), at the end of the batches.
+    pub async fn write(&self, parts: Vec<Slice>, range: Range<u64>) -> io::Result<()> {
         let mut last_block = self.last_block.borrow().clone();
         if self.is_direct {
             let pos = range.start - last_block.len() as u64;
-            last_block.iter_mut().filter(|_| forgetful).for_each(|byte| *byte = 0);
+            if is_active(StoreMutant::ForgetLastBlock) {
+                last_block.fill(0);
+            }
             self.file.write_gathered(in_blocks(&last_block, &parts)?, pos).await?;
         } else {
             self.file.write_gathered(parts.clone(), range.start).await?;

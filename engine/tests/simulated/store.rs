@@ -9,8 +9,10 @@ use engine::env::sim::{End, Fault, Node, OpKind, Sim, SimEnv};
 use engine::env::{Env, File, Open};
 use engine::ids::Offset;
 use engine::journal::Journal;
-use engine::log::{Limit, Log, Mutant, OpenError, Shared};
+use engine::log::{Limit, Log, OpenError, Shared};
+use engine::mutants;
 use engine::store::StoreLog;
+use engine::store::StoreMutant;
 use engine::{Store, StoreError, StoreOptions};
 use futures_lite::future::or;
 
@@ -321,19 +323,19 @@ fn two_segments(node: &Node) -> u64 {
 
 #[test]
 fn padding_that_a_crash_has_left_in_a_closed_segment_is_cut() {
-    for mutant in [None, Some(Mutant::KeepPadding)] {
+    for mutant in [None, Some(StoreMutant::KeepPadding)] {
         let sim = Sim::new(1);
         let node = sim.node();
         let size = two_segments(&node);
         node.env().open(FIRST.as_ref(), Open::Write).unwrap().truncate(1 << 20).unwrap();
-        let mut options = options();
-        options.bounds.mutant = mutant;
-        live(&node, options, async |_, store| {
-            let found = store.log("t").await.unwrap().log().max_time(Offset::MAX).await;
-            assert_eq!(
-                (found.is_ok(), len(&node, FIRST) == size),
-                (mutant.is_none(), mutant.is_none())
-            );
+        mutants::with(mutant, || {
+            live(&node, options(), async |_, store| {
+                let found = store.log("t").await.unwrap().log().max_time(Offset::MAX).await;
+                assert_eq!(
+                    (found.is_ok(), len(&node, FIRST) == size),
+                    (mutant.is_none(), mutant.is_none())
+                );
+            })
         });
     }
 }

@@ -53,6 +53,7 @@ use crate::broker::roles;
 use crate::broker::throttle::{Throttle, Throttled};
 use crate::broker::usage::{Meter, Usage};
 use crate::config::dynamic::Dynamic;
+use crate::config::store::StoreConfig;
 use crate::config::topic as topic_config;
 use crate::config::{BrokerConfig, Resolved, Shown};
 use crate::env::NetEnv;
@@ -163,8 +164,10 @@ impl Options {
         let sizing = Sizing::new(&broker, shards, descriptors());
         broker.shard_queued_bytes_max = sizing.request_bytes;
         broker.engine.decompressed_bytes_max = sizing.decompressed_bytes as u64;
+        let cache_bytes = sizing.cache_bytes(&broker, &StoreConfig::of(&settings));
         for shown in &mut settings {
-            if let Some(value) = sizing.value_of(shown.name) {
+            let of_cache = (shown.name == "log.cache.bytes").then_some(cache_bytes);
+            if let Some(value) = sizing.value_of(shown.name).or(of_cache) {
                 shown.value = Some(value.to_string());
             }
         }
@@ -203,11 +206,10 @@ impl Options {
 
     /// The options for the stores of one of `count` shards, before its log directories divide them.
     fn store(&self, index: usize, count: usize) -> StoreOptions {
-        let mut options = StoreOptions::default();
-        options.io_mode =
-            if self.broker.store.is_direct { IoMode::Direct } else { IoMode::Buffered };
-        options.cache_bytes = self.sizing.cache_bytes / count;
-        options.journal_bytes = self.broker.store.journal_bytes;
+        let (mut options, store) = (StoreOptions::default(), StoreConfig::of(&self.settings));
+        options.io_mode = if store.is_direct { IoMode::Direct } else { IoMode::Buffered };
+        options.cache_bytes = self.sizing.cache_bytes(&self.broker, &store) / count;
+        options.journal_bytes = store.journal_bytes;
         (options.shard, options.journal, options.bounds) =
             ((index, count), self.journal, self.bounds);
         options

@@ -11,7 +11,7 @@ use coordinator::group::consumer::config::Migration;
 use engine::config::Kind;
 use engine::ids::BrokerId;
 
-use super::{BrokerConfig, admin, behaviour, share};
+use super::{BrokerConfig, Shown, admin, behaviour, share};
 
 /// One setting of the broker.
 pub struct Setting {
@@ -41,6 +41,9 @@ pub(super) enum Apply {
     Text(fn(&mut BrokerConfig, &str) -> Result<(), String>),
     /// Together with others ([`super::listeners`]).
     Together,
+    /// Not at all: [`BrokerConfig`] is released and takes no further field. The value is checked, and then read
+    /// with [`Setting::number_in`] or [`Setting::flag_in`].
+    Checked,
 }
 
 /// The allowed values of a setting.
@@ -91,18 +94,38 @@ impl Setting {
         let text = text.trim();
         match (&self.apply, self.values) {
             (Apply::Number(fill), Values::Number(min, max)) => {
-                let number = number(text)?;
-                if !(min..=max).contains(&number) {
-                    return Err(format!("{number} is out of range; {}", self.values.describe()));
-                }
-                fill(config, number);
+                fill(config, number_within(text, min, max)?);
             }
+            (Apply::Checked, Values::Number(min, max)) => _ = number_within(text, min, max)?,
+            (Apply::Checked, Values::Flag) => _ = flag(text)?,
             (Apply::Flag(fill), Values::Flag) => fill(config, flag(text)?),
             (Apply::Text(fill), Values::Text | Values::List) => fill(config, text)?,
             (Apply::Together, _) => (),
             _ => unreachable!("{} fills its field with another kind of value", self.name),
         }
         Ok(())
+    }
+
+    /// Its value among resolved settings, or its default.
+    fn value_in<T>(&self, settings: &[Shown], parse: fn(&str) -> Result<T, String>) -> T {
+        let text = settings.iter().find(|it| it.name == self.name).and_then(|it| it.value.as_ref());
+        let given = text.and_then(|text| parse(text).ok());
+        given.unwrap_or_else(|| parse(self.default).expect("a default is valid"))
+    }
+
+    pub(super) fn number_in(&self, settings: &[Shown]) -> i64 {
+        self.value_in(settings, number)
+    }
+
+    pub(super) fn flag_in(&self, settings: &[Shown]) -> bool {
+        self.value_in(settings, flag)
+    }
+}
+
+fn number_within(text: &str, min: i64, max: i64) -> Result<i64, String> {
+    match number(text)? {
+        number if (min..=max).contains(&number) => Ok(number),
+        number => Err(format!("{number} is out of range; {}", Values::Number(min, max).describe())),
     }
 }
 

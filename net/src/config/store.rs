@@ -1,5 +1,6 @@
 //! The settings of the stores: how segments are written, and the sizes of cache and journal.
 
+use super::Shown;
 use super::settings::{Apply, Setting, Values, row};
 
 /// The settings that all stores of a broker share.
@@ -14,9 +15,14 @@ pub struct StoreConfig {
     pub journal_bytes: u64,
 }
 
-impl Default for StoreConfig {
-    fn default() -> StoreConfig {
-        StoreConfig { is_direct: true, cache_bytes: 0, journal_bytes: 1 << 30 }
+impl StoreConfig {
+    /// The values among [resolved](super::Resolved::shown) settings. A missing one has its default.
+    pub fn of(settings: &[Shown]) -> StoreConfig {
+        StoreConfig {
+            is_direct: DIRECT_IO.flag_in(settings),
+            cache_bytes: CACHE.number_in(settings) as usize,
+            journal_bytes: JOURNAL.number_in(settings) as u64,
+        }
     }
 }
 
@@ -26,7 +32,7 @@ pub(super) const DIRECT_IO: Setting = row(
     "true",
     "",
     "Writes segments by direct I/O where the file system gains by it; `false`: through the page cache.",
-    Apply::Flag(|config, is_direct| config.store.is_direct = is_direct),
+    Apply::Checked,
 );
 
 pub(super) const CACHE: Setting = row(
@@ -35,7 +41,7 @@ pub(super) const CACHE: Setting = row(
     "0",
     "bytes",
     "Memory for the newest batches, divided among shards and log directories; 0: it follows memory.bytes.",
-    Apply::Number(|config, n| config.store.cache_bytes = n as usize),
+    Apply::Checked,
 );
 
 pub(super) const JOURNAL: Setting = row(
@@ -44,5 +50,21 @@ pub(super) const JOURNAL: Setting = row(
     "1073741824",
     "bytes",
     "Size to which the journals of one log directory may grow; at most a 16th of its volume.",
-    Apply::Number(|config, n| config.store.journal_bytes = n as u64),
+    Apply::Checked,
 );
+
+#[test]
+fn the_settings_reach_the_stores_and_bad_values_are_refused() {
+    let of = |text: &str| {
+        let inputs = super::Inputs { file: Some(("f".into(), text.into())), ..Default::default() };
+        let store = StoreConfig::of(&Vec::from_iter(super::resolve(inputs).ok()?.shown()));
+        Some((store.is_direct, store.cache_bytes, store.journal_bytes))
+    };
+    assert_eq!(of(""), Some((true, 0, 1 << 30)));
+    let all = "log.direct.io=FALSE\nlog.cache.bytes= 7 \nlog.journal.bytes=2000000";
+    assert_eq!(of(all), Some((false, 7, 2_000_000)));
+    for bad in ["log.direct.io=no", "log.cache.bytes=-1", "log.journal.bytes=1", "log.cache.bytes="]
+    {
+        assert_eq!(of(bad), None, "{bad}");
+    }
+}

@@ -10,6 +10,7 @@ use engine::producers::PRODUCER_BYTES;
 use super::pool::reserve_of;
 use crate::config::BrokerConfig;
 use crate::config::connections::UNLIMITED;
+use crate::config::store::StoreConfig;
 use crate::wire::RESPONSE_BYTES_MAX;
 
 /// The memory that is assumed where nothing tells it, as in a simulation.
@@ -44,8 +45,6 @@ pub struct Sizing {
     pub coordinator_bytes: usize,
     /// The largest decompressed batch.
     pub decompressed_bytes: usize,
-    /// The cache of all shards and log directories.
-    pub cache_bytes: usize,
 }
 
 fn connection_bytes(config: &BrokerConfig) -> usize {
@@ -62,10 +61,7 @@ impl Sizing {
         // With their reserve and the backlog, connections take 9/16. Logs that are written take 6/16.
         let connections_max = (descriptors / 32 * 15).max(1);
         let decompressed_bytes = (eighth / shards).clamp(64 << 20, STORED_BYTES_MAX as usize);
-        let cache_bytes = or(config.store.cache_bytes, eighth.min(shards * SHARD_CACHE_BYTES_MAX));
         Sizing {
-            cache_bytes: cache_bytes
-                .max(shards * (1 + config.more_dirs.len()) * STORE_CACHE_BYTES_MIN),
             memory_bytes,
             shards,
             connections_max,
@@ -88,11 +84,19 @@ impl Sizing {
         }
     }
 
+    /// The cache of all shards and log directories.
+    pub fn cache_bytes(&self, config: &BrokerConfig, store: &StoreConfig) -> usize {
+        let bytes = match store.cache_bytes {
+            0 => (self.memory_bytes / 8).min(self.shards * SHARD_CACHE_BYTES_MAX),
+            given => given,
+        };
+        bytes.max(self.shards * (1 + config.more_dirs.len()) * STORE_CACHE_BYTES_MIN)
+    }
+
     /// The value in force of a setting that may follow the machine.
     pub fn value_of(&self, setting: &str) -> Option<usize> {
         match setting {
             "memory.bytes" => Some(self.memory_bytes),
-            "log.cache.bytes" => Some(self.cache_bytes),
             "shard.queued.bytes.max" => Some(self.request_bytes),
             "shard.producers.max" => Some(self.producers / self.shards),
             "coordinator.state.bytes.max" => Some(self.coordinator_bytes),
@@ -102,7 +106,19 @@ impl Sizing {
     }
 
     /// The most bytes of each use of memory that clients can drive up. Partitions and metadata come on top.
-    pub fn worst_case(&self, config: &BrokerConfig) -> [(&'static str, usize); 9] {
+    pub fn memory_uses(
+        &self,
+        config: &BrokerConfig,
+        store: &StoreConfig,
+    ) -> Vec<(&'static str, usize)> {
+        let cache_bytes = self.cache_bytes(config, store);
+        // Responses that are on their way may hold evicted batches.
+        let cache = ("cache", cache_bytes + cache_bytes / 4);
+        self.worst_case(config).into_iter().chain([cache]).collect()
+    }
+
+    /// The same without the cache.
+    pub fn worst_case(&self, config: &BrokerConfig) -> [(&'static str, usize); 8] {
         let with_reserve = |capacity: usize| capacity + reserve_of(capacity);
         let connections = with_reserve(self.connections(config.connections.max));
         // Responses stop at twice the capacity. One request and one response may exceed that.
@@ -117,8 +133,6 @@ impl Sizing {
             ("fetch sessions", self.shards * FETCH_SESSIONS_BYTES_MAX),
             ("decompressed batches", self.shards * 2 * self.decompressed_bytes),
             ("pending writes", journals * 2 * journal::Limits::default().waiting_bytes_max),
-            // Responses that are on their way may hold evicted batches.
-            ("cache", self.cache_bytes + self.cache_bytes / 4),
             ("idempotent producers", with_reserve(self.producers) * PRODUCER_BYTES),
             ("groups and transactions", with_reserve(self.coordinator_bytes)),
             ("compaction", 3 * config.engine.dedupe_bytes),
@@ -138,7 +152,8 @@ fn capacities_follow_the_machine_unless_they_are_set() {
     assert_eq!([small.connections_default, large.connections_default], [8_192, 9_375]);
     assert_eq!([small.connections(50_000), large.connections(50_000)], [50_000, 9_375]);
     assert!((380_000..450_000).contains(&small.producers), "{}", small.producers);
-    assert_eq!([small.cache_bytes, large.cache_bytes], [128 << 20, 8 << 30]);
+    let caches = [small, large].map(|it| it.cache_bytes(&config, &StoreConfig::of(&[])));
+    assert_eq!(caches, [128 << 20, 8 << 30]);
     config.shard_producers_max = 1_000;
     assert_eq!(Sizing::new(&config, 4, 1_024).producers, 4_000);
 }

@@ -185,8 +185,10 @@ pub async fn run_shard<E: NetEnv>(
         }
     };
     for (_, store) in shard.0.stores.working().filter(|(_, store)| store.has_lost_records()) {
-        // The controller knows by now. After a failure the next start tells it again.
-        let _ = store.acknowledge_loss().await;
+        // The controller knows by now.
+        if let Err(error) = store.acknowledge_loss().await {
+            tracing::warn!(%error, "the next start will report the damaged journal again");
+        }
     }
     env.spawn(Queue::Request, server::guard::run(shard.clone()));
     maintenance::begin(&shard);

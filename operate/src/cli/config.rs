@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use net::config::BrokerConfig;
+use net::config::Resolved;
+use net::config::store::StoreConfig;
 use net::limits::sizing::Sizing;
 use net::process;
 
@@ -94,7 +95,7 @@ impl Line {
     pub(super) fn run(self) -> Outcome {
         match self.verb {
             None if self.docs => output::say(settings::docs()),
-            None if self.memory => output::say(memory(self.flags.of_any_node()?.config)),
+            None if self.memory => output::say(memory(self.flags.of_any_node()?)),
             None => output::say(settings::effective(&self.flags.of_any_node()?)),
             Some(Verb::Describe { names, changed, of }) => {
                 let mut admin = of.connection.admin()?;
@@ -118,7 +119,9 @@ impl Line {
 }
 
 /// The limits of a broker on this machine, and its worst-case memory.
-fn memory(mut config: BrokerConfig) -> String {
+fn memory(resolved: Resolved) -> String {
+    let store = StoreConfig::of(&Vec::from_iter(resolved.shown()));
+    let mut config = resolved.config;
     process::memory::detect(&mut config);
     let sizing =
         Sizing::new(&config, process::shards::count(&config), process::memory::descriptors());
@@ -126,13 +129,14 @@ fn memory(mut config: BrokerConfig) -> String {
     let limits = [
         ("memory.bytes", bytes(sizing.memory_bytes)),
         ("shards", units::count(sizing.shards)),
+        ("log.cache.bytes", bytes(sizing.cache_bytes(&config, &store))),
         ("max.connections", units::count(sizing.connections(config.connections.max))),
         ("shard.queued.bytes.max", bytes(sizing.request_bytes)),
         ("shard.producers.max", units::count(sizing.producers / sizing.shards)),
         ("coordinator.state.bytes.max", bytes(sizing.coordinator_bytes)),
         ("batch.decompressed.bytes.max", bytes(sizing.decompressed_bytes)),
     ];
-    let uses = sizing.worst_case(&config);
+    let uses = sizing.memory_uses(&config, &store);
     let total = ("all at once", uses.iter().map(|it| it.1).sum());
     let uses = uses.into_iter().chain([total]).map(|(name, most)| [name.to_owned(), bytes(most)]);
     let limits =

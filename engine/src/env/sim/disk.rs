@@ -213,7 +213,7 @@ impl Disk {
         let tail = if self.random.chance(1, 64) { self.random.between(2, 40) } else { 1 };
         let straggles = self.faults.stragglers.is_some_and(|one_in| self.random.chance(1, one_in));
         let tail = if straggles { self.random.between(50, 5_000) } else { tail };
-        let slow = if self.faults.spares(&op) { 1 } else { self.faults.slow };
+        let slow = if self.faults.spares_op(&op) { 1 } else { self.faults.slow };
         self.in_flight.insert(number, op);
         (number, usual * tail * u64::from(slow))
     }
@@ -228,7 +228,7 @@ impl Disk {
 
     /// The operation's time has come.
     pub(super) fn arrive(&mut self, number: u64, wall: Timestamp) -> Arrival {
-        if self.faults.hang && !self.faults.spares(&self.in_flight[&number]) {
+        if self.faults.hang && !self.faults.spares_op(&self.in_flight[&number]) {
             return Arrival::Hangs;
         }
         self.complete(number, wall)

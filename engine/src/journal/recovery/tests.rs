@@ -65,21 +65,21 @@ fn only_live_frames_are_replayed() {
 
 #[test]
 fn a_damaged_frame_before_a_valid_one_is_lost_data_and_the_last_one_is_torn() {
-    let outcome = |damaged: usize, byte: usize, mutant| {
+    let outcome = |damaged: usize, byte: usize| {
         let mut part = [frame(1, 1), frame(2, 1), frame(3, 1)].concat();
         part[damaged * BLOCK_ALIGN + byte] ^= 1;
         with_files(&[(HEADER, header(1)), (PART, part)], async |env| {
-            let first = replay(env, mutant).await;
-            assert_eq!(replay(env, mutant).await, Ok(0), "it is reported once");
+            let first = replay(env, None).await;
+            assert_eq!(replay(env, None).await, Ok(0), "it is reported once");
             (first, segment(env))
         })
     };
     for byte in 0..HEAD_BYTES + entry_bytes("t", 1) {
-        assert_eq!(outcome(0, byte, None), (Err(io::ErrorKind::InvalidData), vec![0, 0, 2, 3]));
-        assert_eq!(outcome(1, byte, None), (Err(io::ErrorKind::InvalidData), vec![0, 1, 0, 3]));
-        assert_eq!(outcome(2, byte, None), (Ok(2), vec![0, 1, 2]));
+        assert_eq!(outcome(0, byte), (Err(io::ErrorKind::InvalidData), vec![0, 0, 2, 3]));
+        assert_eq!(outcome(1, byte), (Err(io::ErrorKind::InvalidData), vec![0, 1, 0, 3]));
+        assert_eq!(outcome(2, byte), (Ok(2), vec![0, 1, 2]));
     }
-    assert_eq!(outcome(1, 0, Some(Mutant::DamageAsTorn)).0, Ok(2));
+    assert_eq!(crate::mutants::with(Some(StoreMutant::DamageAsTorn), || outcome(1, 0)).0, Ok(2));
 }
 
 #[test]

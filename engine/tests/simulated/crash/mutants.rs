@@ -2,6 +2,8 @@
 
 use engine::env::sim::{End, seeds};
 use engine::log::Mutant;
+use engine::mutants;
+use engine::store::StoreMutant;
 
 use super::promise::Kept;
 use super::workload::World;
@@ -22,8 +24,6 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::ReplayTorn
         | Mutant::ReplayOtherDevice
         | Mutant::ReviveJournal
-        | Mutant::KeepPadding
-        | Mutant::DamageAsTorn
         | Mutant::TakeGoneForNew
         | Mutant::IgnoreLostFiles
         | Mutant::CheckpointEarly
@@ -39,13 +39,6 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::FlushUnwritten
         | Mutant::JournalOvertakesBulk
         | Mutant::ForgetAborted => |seed, mutant| crash_everywhere(seed, mutant).map(drop),
-        Mutant::ForgetLastBlock
-        | Mutant::BufferPartOfSector
-        | Mutant::AnswerUnbuffered
-        | Mutant::ForgetUnsynced
-        | Mutant::ReuseUnannounced => {
-            |seed, mutant| crash_each(seed, &|seed| World::deferring(seed, mutant)).map(drop)
-        }
         Mutant::SwapUnsynced
         | Mutant::SwapForwards
         | Mutant::RemoveMarksEarly
@@ -86,8 +79,14 @@ fn scenario(mutant: Mutant) -> Scenario {
 
 #[test]
 fn mutants_are_caught() {
-    for &mutant in Mutant::ALL.iter().chain(Mutant::OF_STORE) {
+    for mutant in Mutant::ALL {
         let run = scenario(mutant);
         seeds::catch(mutant, |seed, mutant| run(seed, mutant).map_err(|broken| broken.to_string()));
+    }
+    for &mutant in StoreMutant::OF_CRASHES {
+        seeds::catch(mutant, |seed, mutant| {
+            let run = || crash_each(seed, &|seed| World::deferring(seed, None));
+            mutants::with(mutant, run).map_err(|broken| broken.to_string())
+        });
     }
 }

@@ -181,11 +181,13 @@ impl Default for Faults {
 
 impl Faults {
     /// Whether an operation goes on as usual on a slow or hanging device.
-    pub fn spares(&self, op: &Op) -> bool {
-        let is_direct = matches!(op, Op::PutDirect { .. });
-        self.spares_cache
-            && !is_direct
-            && matches!(op.kind(), OpKind::Put | OpKind::Open | OpKind::Len)
+    pub fn spares(&self, kind: OpKind) -> bool {
+        self.spares_cache && matches!(kind, OpKind::Put | OpKind::Open | OpKind::Len)
+    }
+
+    /// The same for one operation: a direct write always needs the device.
+    pub(super) fn spares_op(&self, op: &Op) -> bool {
+        self.spares(op.kind()) && !matches!(op, Op::PutDirect { .. })
     }
 
     /// The error that this operation meets, if any. Every rule counts it.

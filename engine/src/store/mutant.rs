@@ -1,0 +1,32 @@
+//! The mutants of a store. A test switches one on with [`crate::mutants::with`].
+
+/// One bug of direct writes, or of the journal's checkpoint.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum StoreMutant {
+    /// A direct write has zeros in place of the batches that its first block already held.
+    ForgetLastBlock,
+    /// Opening takes the length of a closed segment's file for that of its batches.
+    KeepPadding,
+    /// An entry of the buffered journal begins inside a sector, whose start a power cut may take.
+    BufferPartOfSector,
+    /// The buffered journal reports batches before the kernel has them.
+    AnswerUnbuffered,
+    /// The buffered journal forgets truncated batches only in the page cache.
+    ForgetUnsynced,
+    /// A part of the journal is used again while the header still counts on its frames.
+    ReuseUnannounced,
+    /// A damaged frame before valid ones is not reported.
+    DamageAsTorn,
+}
+
+impl StoreMutant {
+    /// Those that the crashes of a single log expose. The others need files that were prepared for them.
+    pub const OF_CRASHES: &[StoreMutant] = &[
+        StoreMutant::ForgetLastBlock,
+        StoreMutant::BufferPartOfSector,
+        StoreMutant::AnswerUnbuffered,
+        StoreMutant::ForgetUnsynced,
+        StoreMutant::ReuseUnannounced,
+    ];
+}
