@@ -8,158 +8,19 @@ use std::time::Duration;
 
 use coordinator::group::assignor::Assignor;
 use coordinator::group::consumer::config::Migration;
-use engine::config::Kind;
 use engine::ids::BrokerId;
 
-use super::{BrokerConfig, Shown, admin, behaviour, share};
+use super::{BrokerConfig, admin, behaviour, share};
 
-/// One setting of the broker.
-pub struct Setting {
-    /// Its name in files and responses: Kafka's, if Kafka has the setting.
-    pub name: &'static str,
-    /// An older name for the same thing, also accepted.
-    pub alias: Option<&'static str>,
-    /// Its allowed values.
-    pub values: Values,
-    /// Its default; empty for none.
-    pub default: &'static str,
-    /// Its unit; empty for none.
-    pub unit: &'static str,
-    /// Its description, in one sentence.
-    pub sentence: &'static str,
-    /// Fills the field.
-    pub(super) apply: Apply,
-}
+mod setting;
 
-/// How a row fills its field.
-pub(super) enum Apply {
-    /// With a number in its range.
-    Number(fn(&mut BrokerConfig, i64)),
-    /// With yes or no.
-    Flag(fn(&mut BrokerConfig, bool)),
-    /// With text, which may still be refused.
-    Text(fn(&mut BrokerConfig, &str) -> Result<(), String>),
-    /// Together with others ([`super::listeners`]).
-    Together,
-    /// Not at all: [`BrokerConfig`] is released and takes no further field. The value is checked, and then read
-    /// with [`Setting::number_in`] or [`Setting::flag_in`].
-    Checked,
-}
-
-/// The allowed values of a setting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Values {
-    /// `true` or `false`.
-    Flag,
-    /// A whole number from the first to the second, both included.
-    Number(i64, i64),
-    /// Any text.
-    Text,
-    /// Items separated by commas.
-    List,
-}
-
-impl Values {
-    /// The type that DescribeConfigs gives it.
-    pub fn kind(&self) -> Kind {
-        match self {
-            Values::Flag => Kind::Boolean,
-            Values::Number(_, max) if *max <= I32_MAX => Kind::Int,
-            Values::Number(..) => Kind::Long,
-            Values::Text => Kind::String,
-            Values::List => Kind::List,
-        }
-    }
-
-    /// Describes the allowed values in words.
-    pub fn describe(&self) -> String {
-        match self {
-            Values::Flag => "true or false".into(),
-            Values::Number(min, i64::MAX) => format!("{min} or more"),
-            Values::Number(min, max) => format!("{min} to {max}"),
-            Values::Text => "text".into(),
-            Values::List => "a list separated by commas".into(),
-        }
-    }
-}
+use setting::I32_MAX;
+pub(super) use setting::{Apply, flag, row};
+pub use setting::{Setting, Values};
 
 /// The row with this name or alias.
 pub fn find(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name == name || setting.alias == Some(name))
-}
-
-impl Setting {
-    /// Checks `text` and fills the field.
-    pub(super) fn apply(&self, config: &mut BrokerConfig, text: &str) -> Result<(), String> {
-        let text = text.trim();
-        match (&self.apply, self.values) {
-            (Apply::Number(fill), Values::Number(min, max)) => {
-                fill(config, number_within(text, min, max)?);
-            }
-            (Apply::Checked, Values::Number(min, max)) => _ = number_within(text, min, max)?,
-            (Apply::Checked, Values::Flag) => _ = flag(text)?,
-            (Apply::Flag(fill), Values::Flag) => fill(config, flag(text)?),
-            (Apply::Text(fill), Values::Text | Values::List) => fill(config, text)?,
-            (Apply::Together, _) => (),
-            _ => unreachable!("{} fills its field with another kind of value", self.name),
-        }
-        Ok(())
-    }
-
-    /// Its value among resolved settings, or its default.
-    fn value_in<T>(&self, settings: &[Shown], parse: fn(&str) -> Result<T, String>) -> T {
-        let text = settings.iter().find(|it| it.name == self.name).and_then(|it| it.value.as_ref());
-        let given = text.and_then(|text| parse(text).ok());
-        given.unwrap_or_else(|| parse(self.default).expect("a default is valid"))
-    }
-
-    pub(super) fn number_in(&self, settings: &[Shown]) -> i64 {
-        self.value_in(settings, number)
-    }
-
-    pub(super) fn flag_in(&self, settings: &[Shown]) -> bool {
-        self.value_in(settings, flag)
-    }
-}
-
-fn number_within(text: &str, min: i64, max: i64) -> Result<i64, String> {
-    match number(text)? {
-        number if (min..=max).contains(&number) => Ok(number),
-        number => Err(format!("{number} is out of range; {}", Values::Number(min, max).describe())),
-    }
-}
-
-/// A whole number.
-pub(super) fn number(text: &str) -> Result<i64, String> {
-    text.parse().map_err(|_| format!("`{text}` is not a whole number"))
-}
-
-/// `true` or `false`, in any case, as Kafka reads them.
-pub(super) fn flag(text: &str) -> Result<bool, String> {
-    match text.to_ascii_lowercase().as_str() {
-        "true" => Ok(true),
-        "false" => Ok(false),
-        _ => Err(format!("`{text}` is neither true nor false")),
-    }
-}
-
-const I32_MAX: i64 = i32::MAX as i64;
-
-pub(super) const fn row(
-    name: &'static str,
-    values: Values,
-    default: &'static str,
-    unit: &'static str,
-    sentence: &'static str,
-    apply: Apply,
-) -> Setting {
-    Setting { name, alias: None, values, default, unit, sentence, apply }
-}
-
-impl Setting {
-    const fn or(self, alias: &'static str) -> Setting {
-        Setting { alias: Some(alias), ..self }
-    }
 }
 
 /// All settings, in the order of the documentation.
