@@ -13,9 +13,6 @@ const VOLUME_SHARE: u64 = 16;
 const PART_BYTES_MIN: u64 = 2 << 20;
 const PART_BYTES_MAX: u64 = 8 << 20;
 
-/// The size of a deferred write. Each costs the journal some latency, whatever its size.
-const GATHERED_BYTES: u64 = 512 << 10;
-
 /// How segments are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -59,7 +56,7 @@ impl Default for StoreOptions {
             volume: Arc::default(),
             journal: Limits::default(),
             bounds: Bounds::default(),
-            write_behind: WriteBehind { gathered_bytes: GATHERED_BYTES, ..WriteBehind::default() },
+            write_behind: WriteBehind::default(),
         }
     }
 }
