@@ -108,6 +108,26 @@ def window(bootstrap: str) -> None:
     same(member.take(50), first(range(100, 150)))
 
 
+def rotation(bootstrap: str) -> None:
+    """each partition gets its turn, however many acknowledgements lie between the fetches"""
+    queue = Queue(bootstrap, "rotation", partitions=4)
+    for partition in range(4):
+        queue.produce(["accept"] * 100, partition)
+    member = RawMember(queue)
+    topics = [dict(TopicId=queue.topic_id, Partitions=[dict(PartitionIndex=index) for index in range(4)])]
+    served: set[int] = set()
+
+    def fetch_and_acknowledge() -> bool:
+        response = member.call("ShareFetch", [], Topics=topics, MaxWaitMs=200, MinBytes=1, MaxRecords=1, BatchSize=1, ShareAcquireMode=1)
+        served.update(it["PartitionIndex"] for topic in response["Responses"] for it in topic["Partitions"] if it["AcquiredRecords"])
+        same(member.call("ShareAcknowledge", [], Topics=[])["ErrorCode"], 0)
+        return len(served) == 4
+
+    until("each partition has begun", fetch_and_acknowledge)
+    served.clear()
+    same([fetch_and_acknowledge() for _ in range(4)][-1], True)
+
+
 def starts(bootstrap: str) -> None:
     """a new group starts at the latest offset; a reset and deleted records move it"""
     queue = Queue(bootstrap, "starts", settings={"share.auto.offset.reset": "latest"})
@@ -181,4 +201,4 @@ def dead_letters(bootstrap: str) -> None:
     same(letters, [letter(b"b", 1, 1, "Offset rejected by client."), letter(b"c", 2, 2, "Offset delivery count exceeded the threshold.")])
 
 
-CASES = [refusals, window, starts, isolation, dead_letters]
+CASES = [refusals, window, rotation, starts, isolation, dead_letters]

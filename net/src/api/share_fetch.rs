@@ -243,7 +243,8 @@ fn update_session<E: NetEnv>(
         CLOSE_EPOCH => return sessions.find(member).map(|_| Vec::new()).map_err(plain),
         epoch => sessions.advance(member, epoch),
     };
-    let partitions = &mut session.map_err(plain)?.partitions;
+    let session = session.map_err(plain)?;
+    let partitions = &mut session.partitions;
     let added: BTreeSet<_> =
         named.iter().map(|(id, _)| *id).filter(|id| partitions.insert(*id)).collect();
     for topic in &request.forgotten_topics {
@@ -252,7 +253,12 @@ fn update_session<E: NetEnv>(
             .iter()
             .for_each(|index| _ = partitions.remove(&id_of(topic.topic_id, index)));
     }
-    Ok(partitions.iter().map(|id| Wanted { id: *id, is_new: added.contains(id) }).collect())
+    let mut wanted =
+        Vec::from_iter(partitions.iter().map(|id| Wanted { id: *id, is_new: added.contains(id) }));
+    if request.max_records > 0 && request.max_bytes > 0 {
+        wanted.rotate_left(session.rotate());
+    }
+    Ok(wanted)
 }
 
 /// The result of one partition of a ShareFetch.
@@ -328,12 +334,10 @@ async fn acquire<E: NetEnv>(
     context: RequestContext<'_>,
     request: &ShareFetchRequest<'_>,
     (member, account): (&MemberKey, &Arc<Account>),
-    mut wanted: Vec<Wanted>,
+    wanted: Vec<Wanted>,
     until: Instant,
 ) -> Fetched {
     let (count, size) = (wanted.len().max(1), |bytes| usize::try_from(bytes).unwrap_or(0));
-    // Each partition gets its turn to be the first.
-    wanted.rotate_left(size(request.share_session_epoch) % count);
     let bytes_max = shard.options().broker.fetch_bytes_max.min(context.quotas().fetch_bytes_max());
     let bytes = size(request.max_bytes).min(bytes_max);
     let wish = Wish {

@@ -26,8 +26,19 @@ pub struct ShareSession {
     /// The client's end of its connection.
     peer: SocketAddr,
     next_epoch: i32,
+    /// Rises with each fetch that may acquire records. The epoch also rises with acknowledgements.
+    rotation: usize,
     /// The partitions to fetch.
     pub partitions: BTreeSet<TopicPartition>,
+}
+
+impl ShareSession {
+    /// The index of the partition that a fetch asks first. Each one gets its turn.
+    pub(crate) fn rotate(&mut self) -> usize {
+        let first = self.rotation % self.partitions.len().max(1);
+        self.rotation = first + 1;
+        first
+    }
 }
 
 /// The sessions of a broker.
@@ -35,6 +46,8 @@ pub struct ShareSession {
 pub struct ShareSessions {
     by_member: BTreeMap<MemberKey, ShareSession>,
     by_peer: BTreeMap<SocketAddr, BTreeSet<MemberKey>>,
+    /// The number of sessions so far. A member that often opens a new one must not always begin with one partition.
+    opened: usize,
 }
 
 impl ShareSessions {
@@ -55,7 +68,13 @@ impl ShareSessions {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
         self.by_peer.entry(peer).or_default().insert(key.clone());
-        let session = ShareSession { peer, next_epoch: 1, partitions: BTreeSet::new() };
+        let session = ShareSession {
+            peer,
+            next_epoch: 1,
+            rotation: self.opened,
+            partitions: BTreeSet::new(),
+        };
+        self.opened = self.opened.wrapping_add(1);
         Ok(self.by_member.entry(key.clone()).or_insert(session))
     }
 
