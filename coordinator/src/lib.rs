@@ -41,6 +41,7 @@ pub mod machine;
 pub mod metadata;
 pub mod observer;
 pub mod quorum;
+mod re2;
 pub mod records;
 pub mod runtime;
 pub mod timers;

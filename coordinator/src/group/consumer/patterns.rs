@@ -1,4 +1,4 @@
-//! Subscriptions by regular expression (KIP-848, in RE2's syntax, which the `regex` crate shares).
+//! Subscriptions by regular expression (KIP-848, in RE2's dialect).
 //!
 //! Matching an expression against all topic names may take seconds. So a group never does that
 //! itself, and uses results computed elsewhere
@@ -11,7 +11,9 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use regex::{Regex, RegexBuilder};
+use regex_automata::meta::Regex;
+
+use crate::re2;
 
 /// Most memory that one compiled expression may take, in bytes. A client can easily exceed it:
 /// `(a{1000}){1000}`.
@@ -148,12 +150,7 @@ fn compile(text: &str) -> Result<Regex, String> {
     if slow_classes(text) > SLOW_CLASSES_MAX {
         return Err(format!("more than {SLOW_CLASSES_MAX} classes of Unicode or that ignore case"));
     }
-    let build = |text: &str| {
-        let mut builder = RegexBuilder::new(text);
-        builder.size_limit(COMPILED_BYTES_MAX).dfa_size_limit(COMPILED_BYTES_MAX).build()
-    };
-    // Compile it alone first: the anchors' parentheses would hide an error such as `a)(b`.
-    build(text).and_then(|_| build(&format!(r"\A(?:{text})\z"))).map_err(|error| error.to_string())
+    re2::compile(text, COMPILED_BYTES_MAX)
 }
 
 #[cfg(test)]
