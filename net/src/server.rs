@@ -282,6 +282,7 @@ impl<E: NetEnv> Connection<E> {
                 }
                 end => end,
             })?;
+            let frame = pipeline::with_valid_client_id(&authentication, frame);
             let Some(frame) = self.authenticate(&mut authentication, frame, &mut inbox).await?
             else {
                 continue;
@@ -293,7 +294,14 @@ impl<E: NetEnv> Connection<E> {
                 self.move_to(to, detached, authentication, inbox.arrived_from(&frame));
                 return Ok(());
             }
-            let started = self.start(&authentication, frame).await?;
+            let started = match self.start(&authentication, &frame).await {
+                Ok(started) => started,
+                Err(end) => {
+                    let valid = pipeline::with_valid_body(&frame, end)?;
+                    Box::pin(self.start(&authentication, &valid)).await?
+                }
+            };
+            drop(frame);
             let count = self.started.value();
             // The first request is always counted: it shows whether the peer is a follower.
             if count > 0 && count == self.answered.value() && inbox.is_empty() && started.is_ready()

@@ -44,8 +44,7 @@
 //!
 //! Invariants: decoding never panics and never allocates, whatever the bytes (`tests/wire/bounds`,
 //! `fuzz/`); every message agrees with the published `kafka-protocol` crate in both directions
-//! (`tests/wire/oracle`). Deviation from Kafka: a string that is not UTF-8 is refused, where Java
-//! replaces what it cannot read.
+//! (`tests/wire/oracle`). A decoder refuses a string that is not UTF-8; [`lossy`] rewrites such a request.
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
@@ -92,6 +91,7 @@ pub mod list_groups;
 pub mod list_offsets;
 pub mod list_partition_reassignments;
 pub mod list_transactions;
+pub mod lossy;
 pub mod message;
 pub mod metadata;
 pub mod metadata_fetch;

@@ -20,6 +20,8 @@ mod costly;
 mod entries;
 #[path = "wire/frames.rs"]
 mod frames;
+#[path = "simulated/invalid_text.rs"]
+mod invalid_text;
 #[path = "simulated/late.rs"]
 mod late;
 #[path = "simulated/limits.rs"]

@@ -49,7 +49,9 @@ use crate::wire::fetch::FetchRequest;
 use crate::wire::produce::ProduceRequest;
 use crate::wire::sasl::SaslAuthenticateRequest;
 use crate::wire::share_fetch::ShareFetchRequest;
-use crate::wire::{DecodeErrorKind, HeaderError, Message, Outgoing, Reader, RequestHeader, Run};
+use crate::wire::{
+    DecodeErrorKind, HeaderError, Message, Outgoing, Reader, RequestHeader, Run, lossy,
+};
 
 /// Responses that are ready together leave in one write, up to about this many bytes.
 const TOGETHER_BYTES_MAX: usize = 16 << 10;
@@ -99,6 +101,31 @@ impl<E: NetEnv> Started<E> {
     pub fn is_ready(&self) -> bool {
         matches!(&self.pending, Pending::Produce(produce, _) if produce.is_ready())
     }
+}
+
+/// Replaces a frame whose client id is not UTF-8.
+pub(super) fn with_valid_client_id(authentication: &Authentication, frame: Frame) -> Frame {
+    if authentication.expects_bare_token() {
+        return frame;
+    }
+    let Some(valid) = lossy::with_valid_client_id(&frame) else { return frame };
+    let valid = frame.replaced_by(valid);
+    if frame.len() <= WIPED_FRAME_BYTES_MAX {
+        frame.wipe();
+    }
+    valid
+}
+
+/// The frame for a second attempt, if the first has ended at a string that is not UTF-8. A handler decodes all of its
+/// request before it acts.
+pub(super) fn with_valid_body(frame: &Frame, end: End) -> Result<Frame, End> {
+    let valid = match &end {
+        End::Body { error, .. } if error.kind == DecodeErrorKind::BadUtf8 => {
+            lossy::with_valid_body(frame)
+        }
+        _ => None,
+    };
+    valid.map(|bytes| frame.replaced_by(bytes)).ok_or(end)
 }
 
 impl<E: NetEnv> Connection<E> {
@@ -154,11 +181,11 @@ impl<E: NetEnv> Connection<E> {
     pub(super) async fn start(
         &self,
         authentication: &Authentication,
-        frame: Frame,
+        frame: &Frame,
     ) -> Result<Started<E>, End> {
         let (client, expires_at) = (authentication.client(), authentication.expires_at());
         let (shard, received_at) = (&self.shard, self.times.asked.get());
-        let mut body = Reader::of_request(&frame);
+        let mut body = Reader::of_request(frame);
         let header = self.decode_header(&mut body)?;
         let (key, version) = (header.api.key, header.version);
         let malformed = |error| End::Body { api: header.api.name, error };
@@ -177,15 +204,9 @@ impl<E: NetEnv> Connection<E> {
                 ProduceRequest::KEY => {
                     let request = ProduceRequest::decode(&mut body, version).map_err(malformed)?;
                     let mut memory = self.reserve(client, body.weight()).await?;
-                    let produce = produce::start(
-                        shard,
-                        context,
-                        self.number,
-                        &self.account,
-                        &frame,
-                        &request,
-                    )
-                    .await;
+                    let produce =
+                        produce::start(shard, context, self.number, &self.account, frame, &request)
+                            .await;
                     memory.held.resize(produce.size());
                     Pending::Produce(produce, memory)
                 }
@@ -342,7 +363,7 @@ impl<E: NetEnv> Connection<E> {
                 Pending::Replica(request) => Some(request.finish(shard).await),
                 Pending::Other(frame, client) => {
                     // Boxed, or the state of all other APIs would be part of every connection.
-                    let mut handle = self.handle(&client, frame, expires_at).boxed_local();
+                    let mut handle = self.handle_lossily(&client, frame, expires_at).boxed_local();
                     since = shard.took(key, Stage::Local, since);
                     self.shard.metered(quotas.time(), handle.as_mut()).await?
                 }
@@ -392,14 +413,30 @@ impl<E: NetEnv> Connection<E> {
         ended.map(|()| count)
     }
 
+    /// Runs the handler, and again if the request's strings had to be made valid.
+    async fn handle_lossily(
+        &self,
+        client: &Client,
+        mut frame: Frame,
+        expires_at: Option<Instant>,
+    ) -> Result<Option<Outgoing>, End> {
+        let mut is_first = true;
+        loop {
+            match self.handle(client, &frame, expires_at).await {
+                Err(end) if std::mem::take(&mut is_first) => frame = with_valid_body(&frame, end)?,
+                handled => return handled,
+            }
+        }
+    }
+
     /// Runs the handler of any API except Produce and Fetch. `None`: the client has hung up.
     async fn handle(
         &self,
         client: &Client,
-        frame: Frame,
+        frame: &Frame,
         expires_at: Option<Instant>,
     ) -> Result<Option<Outgoing>, End> {
-        let mut body = Reader::of_request(&frame);
+        let mut body = Reader::of_request(frame);
         let header = self.decode_header(&mut body)?;
         let (key, handling) = (header.api.key, header.api.handling);
         let is_long = frame.len() > SHORT_BYTES_MAX && !self.is_peer.get();

@@ -32,6 +32,11 @@ impl Frame {
         Frame { bytes: Slice::from(bytes).part(request), _held: held.map(Arc::new) }
     }
 
+    /// Other bytes of about the same length, which take over the count of its memory.
+    pub(crate) fn replaced_by(&self, bytes: Vec<u8>) -> Frame {
+        Frame { bytes: Slice::from(bytes), _held: self._held.clone() }
+    }
+
     /// Its bytes as a shared buffer.
     pub fn buffer(&self) -> &Slice {
         &self.bytes

@@ -224,16 +224,22 @@ impl<'a> Reader<'a> {
 
     /// Kafka's (compact) nullable string.
     pub fn string(&mut self, flexible: bool) -> Result<Option<&'a str>, DecodeError> {
+        let Some(bytes) = self.string_bytes(flexible)? else { return Ok(None) };
+        let invalid = DecodeError { kind: DecodeErrorKind::BadUtf8, at: self.at - bytes.len() };
+        str::from_utf8(bytes).map(Some).map_err(|_| invalid)
+    }
+
+    /// The same in whatever encoding it has.
+    pub(super) fn string_bytes(&mut self, flexible: bool) -> Result<Option<&'a [u8]>, DecodeError> {
         let Some(len) = self.string_len(flexible)? else { return Ok(None) };
-        let start = self.error(DecodeErrorKind::BadUtf8);
+        let too_much = self.error(DecodeErrorKind::TooMuchText);
         let bytes = self.take(len)?;
         // Later passes over an array have no limit, and skip the look at each byte.
         if self.text != usize::MAX {
             let weight = if bytes.is_ascii() { len } else { NON_ASCII_WEIGHT * len };
-            let too_much = DecodeError { kind: DecodeErrorKind::TooMuchText, ..start };
             self.text = self.text.checked_sub(weight).ok_or(too_much)?;
         }
-        str::from_utf8(bytes).map(Some).map_err(|_| start)
+        Ok(Some(bytes))
     }
 
     /// Kafka's (compact) nullable bytes and records.
