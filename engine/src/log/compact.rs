@@ -282,7 +282,10 @@ impl<E: Env> Inner<E> {
     }
 
     /// The largest timestamp of a segment's first batch.
-    async fn first(&self, segment: &Rc<Segment<E>>) -> Result<Option<Timestamp>, ReadError> {
+    pub(super) async fn first(
+        &self,
+        segment: &Rc<Segment<E>>,
+    ) -> Result<Option<Timestamp>, ReadError> {
         if segment.first_timestamp.get().is_none() {
             let mut walk = self.walk(segment, 0, segment.base).await?;
             let first = self.step(&mut walk).await?;

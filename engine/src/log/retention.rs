@@ -95,6 +95,36 @@ impl<E: Env> Log<E> {
             };
             self.0.env.turn().await;
         }
+        let (truncations, start) = (self.0.truncations(), self.start());
+        match self.retain_within_oldest(bound).await {
+            Err(_) if self.0.truncations() != truncations || self.start() > start => Ok(()),
+            retained => retained,
+        }
+    }
+
+    /// Moves the start into the oldest segment, if that begins more than `segment.ms` before the retained time. Such
+    /// a segment should have rolled, but timestamps may not do that too often, as in a backfill.
+    async fn retain_within_oldest(&self, bound: Offset) -> Result<(), ReadError> {
+        let (config, truncations) = (self.config(), self.0.truncations());
+        let Some(retention_ms) = config.retention_ms.filter(|_| config.deletes) else {
+            return Ok(());
+        };
+        let oldest = self.0.state.borrow().segments.front().filter(|it| it.size.get() > 0).cloned();
+        let Some(oldest) = oldest.filter(|_| self.is_open()) else { return Ok(()) };
+        let is_closed = oldest.finished.get();
+        let first =
+            if is_closed { self.0.first(&oldest).await? } else { oldest.first_timestamp.get() };
+        let now = self.0.env.wall_for_ages();
+        let age = first.filter(|first| first.0 >= 0).map(|first| now.millis_since(first));
+        if age <= Some(retention_ms.saturating_add(config.segment_ms)) {
+            return Ok(());
+        }
+        let from = Timestamp(now.0.saturating_sub_unsigned(retention_ms));
+        let Some(kept) = self.0.find_time_in(&oldest, from, bound).await? else { return Ok(()) };
+        drop(oldest);
+        if kept.offset > self.start() && self.0.truncations() == truncations {
+            self.0.move_start(kept.offset).await?;
+        }
         Ok(())
     }
 

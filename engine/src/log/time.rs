@@ -127,7 +127,7 @@ impl<E: Env> Log<E> {
 }
 
 impl<E: Env> Inner<E> {
-    async fn find_time_in(
+    pub(super) async fn find_time_in(
         &self,
         segment: &Rc<Segment<E>>,
         from_time: Timestamp,

@@ -248,6 +248,30 @@ fn timestamps_alone_make_only_so_many_small_segments() {
 }
 
 #[test]
+fn a_backfill_is_retained_no_longer_than_if_its_segments_had_rolled() {
+    const HOUR: u64 = 3_600_000;
+    for (segment_ms, kept) in [(HOUR, 24), (1_000 * HOUR, 400)] {
+        let sim = Sim::new(1);
+        let node = sim.node();
+        let env = node.env();
+        node.run(async {
+            let config =
+                LogConfig { segment_ms, retention_ms: Some(24 * HOUR), ..LogConfig::default() };
+            let log = open(&env, 0, config, &Shared::new(Bounds::default())).await;
+            for age in (0..400).rev() {
+                append(&log, Timestamp(env.wall().0 - (age * HOUR + HOUR / 2) as i64), 0..1);
+                log.flush().await.expect("a healthy device");
+            }
+            log.retain(Offset::new(100)).await.expect("a healthy device");
+            assert!(log.start() <= Offset::new(100), "nothing above the high watermark goes");
+            log.retain(log.end()).await.expect("a healthy device");
+            assert_eq!(log.end().since(log.start()), kept);
+        })
+        .expect("it runs");
+    }
+}
+
+#[test]
 fn a_move_keeps_few_segments_open() {
     let sim = Sim::new(1);
     let node = sim.node();
