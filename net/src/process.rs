@@ -144,7 +144,10 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
     let config = &mut resolved.config;
     memory::detect(config);
     let shards = shards::count(config);
-    let security = Arc::new(Security::load(&config.security)?);
+    let cluster = config.cluster.as_ref();
+    let for_brokers = cluster.map(|it| &*it.peer_listener);
+    let for_controllers = cluster.and_then(|it| it.control.as_ref()).map(|it| &*it.name);
+    let security = Arc::new(Security::of_node(&config.security, for_brokers, for_controllers)?);
     security.watch()?;
     hangup.handle(security.clone(), config.security.audit_file.clone())?;
     if let Some(path) = &config.security.audit_file {

@@ -14,6 +14,7 @@ use crate::keystore::read_file;
 use crate::mapping::Rules;
 use crate::oauth::Validator;
 use crate::sasl::{self, Identity, Mechanism, Method};
+use crate::settings::Login;
 use crate::settings::{ExternalLogin, Inbound, Outbound, RECEIVE_BYTES_DEFAULT, Settings, Wrong};
 use crate::tls::{self, TlsSettings};
 use crate::{Principal, Protocol, kerberos, scram, sha256};
@@ -33,9 +34,23 @@ pub struct Security {
 impl Security {
     /// Reads key stores, trust stores and JWKS, and hashes the passwords of the settings.
     pub fn load(settings: &Settings) -> Result<Security, String> {
+        Security::of_node(settings, None, None)
+    }
+
+    /// The same for a node of a cluster, with the listeners on which it serves other nodes. By SCRAM, each also
+    /// lets in this node's own login for it: the cluster's users can only be created once its nodes have met.
+    pub fn of_node(
+        settings: &Settings,
+        for_brokers: Option<&str>,
+        for_controllers: Option<&str>,
+    ) -> Result<Security, String> {
+        let own =
+            [(for_brokers, &settings.to_brokers), (for_controllers, &settings.to_controllers)];
         let mut acceptors = BTreeMap::new();
         for (name, inbound) in &settings.listeners {
-            let acceptor = Acceptor::load(inbound, settings.token_secret.is_some());
+            let own = own.iter().find(|(of, _)| of.is_some_and(|it| it.eq_ignore_ascii_case(name)));
+            let own = own.and_then(|(_, outbound)| outbound.login.as_ref());
+            let acceptor = Acceptor::load(inbound, settings.token_secret.is_some(), own);
             let acceptor = acceptor.map_err(|why| format!("listener {name}: {why}"))?;
             acceptors.insert(name.clone(), acceptor.into());
         }
@@ -101,7 +116,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    fn load(inbound: &Inbound, has_tokens: bool) -> Result<Acceptor, String> {
+    fn load(inbound: &Inbound, has_tokens: bool, own: Option<&Login>) -> Result<Acceptor, String> {
         let oauth = inbound.oauth.as_ref().map(Validator::load).transpose()?.map(Arc::new);
         let kerberos = inbound.kerberos.as_ref().map(kerberos::Acceptor::load).transpose()?;
         let kerberos = kerberos.map(Arc::new);
@@ -109,7 +124,7 @@ impl Acceptor {
             let method = match *mechanism {
                 Mechanism::Plain => Method::plain(users),
                 Mechanism::Scram(hash) => {
-                    Method::Scram(scram::Realm::new(hash, users, has_tokens).into())
+                    Method::Scram(scram::Realm::new(hash, users, has_tokens).admitting(own).into())
                 }
                 Mechanism::OauthBearer => Method::Oauth(oauth.clone()?),
                 Mechanism::Gssapi => Method::Kerberos(kerberos.clone()?),

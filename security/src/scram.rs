@@ -133,17 +133,31 @@ pub(crate) struct Realm {
     hash: Hash,
     /// The users of the settings. They go before the metadata, so no request can lock the nodes out.
     users: BTreeMap<String, Credential>,
+    /// The node's own login. It counts until the metadata has a user of its name, who may then change the password.
+    own: Option<(String, Credential)>,
     has_tokens: bool,
+}
+
+fn credential_of(hash: Hash, name: &str, password: &[u8]) -> Credential {
+    let salt = salt_of(hash, name, false);
+    let salted = hash.salted(password, &salt, ITERATIONS_MIN);
+    Credential::of_salted(hash, &salted, &salt, ITERATIONS_MIN)
 }
 
 impl Realm {
     pub fn new(hash: Hash, passwords: &Properties, has_tokens: bool) -> Realm {
-        let users = passwords.iter().map(|(name, password)| {
-            let salt = salt_of(hash, name, false);
-            let salted = hash.salted(password.expose(), &salt, ITERATIONS_MIN);
-            (name.clone(), Credential::of_salted(hash, &salted, &salt, ITERATIONS_MIN))
-        });
-        Realm { hash, users: users.collect(), has_tokens }
+        let users = passwords
+            .iter()
+            .map(|(name, password)| (name.clone(), credential_of(hash, name, password.expose())));
+        Realm { hash, users: users.collect(), own: None, has_tokens }
+    }
+
+    /// Also lets in the login with which this node reaches other nodes, if that is for this mechanism.
+    pub fn admitting(self, login: Option<&Login>) -> Realm {
+        let login = login.filter(|it| it.mechanism == Mechanism::Scram(self.hash) && !it.by_token);
+        let own = login
+            .map(|it| (it.user.clone(), credential_of(self.hash, &it.user, it.password.expose())));
+        Realm { own, ..self }
     }
 
     /// The credential with its principal and expiry, or a made-up credential without them.
@@ -160,7 +174,8 @@ impl Realm {
             let token = stored.token(name, self.hash).filter(|_| self.has_tokens);
             token.map(|(it, name, expiry)| (it, Some((Principal { name, by_token }, Some(expiry)))))
         } else {
-            let user = self.users.get(name).cloned().or(stored.user(name, self.hash));
+            let own = self.own.as_ref().filter(|(own, _)| own == name).map(|(_, it)| it.clone());
+            let user = self.users.get(name).cloned().or(stored.user(name, self.hash)).or(own);
             user.map(|it| (it, Some((Principal::of_user(name), None))))
         };
         found.unwrap_or((made_up, None))

@@ -57,6 +57,24 @@ fn an_unknown_user_and_a_wrong_password_look_alike() {
 }
 
 #[test]
+fn nodes_let_in_their_own_scram_login_until_the_cluster_has_that_user() {
+    let is_in = |listener, own: &str, tried: &str| {
+        let all = properties(&format!(
+            "sasl.enabled.mechanisms={SCRAM} | sasl.jaas.config=ScramLoginModule required {own};"
+        ));
+        let protocol = Protocol::SaslPlaintext;
+        let listeners = [("L".into(), Inbound::parse(&all, "L", protocol).unwrap())].into();
+        let to_brokers = settings::Outbound::parse(&all, Some("L"), protocol, "none").unwrap();
+        let settings = Settings { listeners, to_brokers, ..Settings::default() };
+        log_in(&Security::of_node(&settings, Some(listener), None).unwrap(), tried, 0).is_ok()
+    };
+    let (node, stored) = ("username=node password=n", "username=user password=old");
+    assert!(is_in("l", node, node) && !is_in("l", node, "username=node password=x"));
+    assert!(!is_in("other", node, node), "only on the listener of the nodes");
+    assert!(!is_in("L", stored, stored) && is_in("L", stored, "username=user password=pencil"));
+}
+
+#[test]
 fn a_token_stands_for_its_owner_until_it_expires() {
     let (node, token) =
         (server(SCRAM, "tokens=on"), "username=user password=pencil tokenauth=true");
