@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, link, table};
 use super::{Visit, charts, groups};
-use crate::admin::{GroupListing, Lag, Result, Topic, only};
+use crate::admin::{GroupListing, Lag, Member, Result, Topic, only};
 use crate::lag::{self, Series};
 use crate::units;
 
@@ -22,6 +22,7 @@ struct Consumer {
     /// The members that own one of its partitions.
     members: Option<usize>,
     lags: Vec<Lag>,
+    has_uncommitted: bool,
 }
 
 /// Rates in hundredths, because a quiet topic has less than a record a second.
@@ -67,12 +68,12 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
             section {
                 h2 { "Consumer groups" small { "in this topic" } }
                 (table(&["Group", "State.wide", "Members.n", "Lag.n", "Records.n", "Over time.wide"], html! {
-                    @for Consumer { group, members, lags } in rows { tr {
+                    @for Consumer { group, members, lags, has_uncommitted } in rows { tr {
                         @let rates = if lags.is_empty() { Vec::new() } else { committed(visit, &group.name) };
                         td.wrap { (link("/groups/offsets", &group.name)) }
                         td.wide { span.badge.ok[group.state == "Stable"].idle[group.state == "Empty"] { (group.state) } }
                         td.n { (known(members.map(count))) }
-                        td.n { (groups::total(lags)) }
+                        td.n { (groups::total(lags, *has_uncommitted)) }
                         td.n title="The growth of its committed offsets" { (known(rates.last().map(|it| charts::count_rate(it.1)))) }
                         td.wide.spark { (charts::spark(&rates)) }
                     } }
@@ -100,19 +101,17 @@ fn consumers(
         let mut lags = lags.remove(&group.name).and_then(Result::ok).unwrap_or_default();
         lags.retain(|it| it.id.topic == topic);
         // One at a time: members choose the size of their metadata.
-        let members = match &*group.state {
-            "Empty" => Some(0),
-            _ => only(visit.admin.describe_groups(std::slice::from_ref(&group.name))?).ok().map(
-                |it| {
-                    it.members
-                        .iter()
-                        .filter(|it| it.assignment.iter().any(|id| id.topic == topic))
-                        .count()
-                },
-            ),
+        let described = match &*group.state {
+            "Empty" => None,
+            _ => only(visit.admin.describe_groups(std::slice::from_ref(&group.name))?).ok(),
         };
+        let reads = |member: &&Member| member.assignment.iter().any(|id| id.topic == topic);
+        let members = described.as_ref().map(|it| it.members.iter().filter(reads).count());
+        let members = members.or((group.state == "Empty").then_some(0));
+        let has_uncommitted = described
+            .is_some_and(|it| groups::uncommitted(&it, &lags).iter().any(|id| id.topic == topic));
         if !lags.is_empty() || members.is_some_and(|count| count > 0) {
-            all.push(Consumer { group, members, lags });
+            all.push(Consumer { group, members, lags, has_uncommitted });
         }
     }
     all.sort_by_cached_key(|it| {

@@ -1,13 +1,13 @@
 //! Consumer groups and share groups: their lag now and over time, their offsets and their members.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, link, note, table, tile};
 use super::{Visit, charts};
-use crate::admin::{GroupListing, Lag, Result, SHARE, only};
+use crate::admin::{Group, GroupListing, Lag, OffsetSpec, Result, SHARE, TopicPartition, only};
 use crate::cli::output::brief;
 use crate::{lag, units};
 
@@ -36,26 +36,42 @@ fn history(visit: &Visit<'_>, group: &str) -> Vec<(i64, u64)> {
     lag::history(&visit.console.node, group).iter().map(|it| (it.at_ms, it.lag)).collect()
 }
 
-/// The sum is only a lower bound while a partition has no leader.
-pub(super) fn total(lags: &[Lag]) -> String {
+/// The partitions that a member holds, and in which the group has no offset.
+pub(super) fn uncommitted<'g>(group: &'g Group, lags: &[Lag]) -> BTreeSet<&'g TopicPartition> {
+    let committed = BTreeSet::from_iter(lags.iter().map(|it| &it.id));
+    let assigned = group.members.iter().flat_map(|it| &it.assignment);
+    assigned.filter(|id| !committed.contains(id)).collect()
+}
+
+/// The sum is only a lower bound while a partition has no leader, or is [`uncommitted`].
+pub(super) fn total(lags: &[Lag], has_uncommitted: bool) -> String {
     let sum = known(lags.iter().filter_map(|it| it.lag).reduce(i64::saturating_add).map(count));
-    if lags.iter().any(|it| it.lag.is_none()) && sum != "–" { format!("≥ {sum}") } else { sum }
+    let is_partial = has_uncommitted || lags.iter().any(|it| it.lag.is_none());
+    if is_partial && sum != "–" { format!("≥ {sum}") } else { sum }
 }
 
 fn rows(visit: &mut Visit<'_>, groups: &[GroupListing]) -> Markup {
-    let lags = visit
-        .admin
-        .lags(&Vec::from_iter(groups.iter().map(|it| it.name.clone())))
-        .unwrap_or_default();
+    let names = Vec::from_iter(groups.iter().map(|it| it.name.clone()));
+    let lags = visit.admin.lags(&names).unwrap_or_default();
+    let mut has_uncommitted = |listed: &GroupListing, lags: &[Lag]| {
+        let has_members = listed.state != "Empty" && !lags.is_empty();
+        // One at a time: members choose the size of their metadata.
+        let names = std::slice::from_ref(&listed.name);
+        let group = has_members.then(|| visit.admin.describe_groups(names).and_then(only).ok());
+        group.flatten().is_some_and(|it| !uncommitted(&it, lags).is_empty())
+    };
+    // The sampler has the node's rights, so its history needs the visitor's right to the offsets.
+    let rows = Vec::from_iter(groups.iter().map(|it| {
+        let lags = lags.get(&it.name).and_then(|it| it.as_deref().ok()).unwrap_or_default();
+        (it, lags, has_uncommitted(it, lags))
+    }));
     table(
         &["Group", "State", "Lag.n", "Over time.wide"],
         html! {
-            @for it in groups { tr {
-                // The sampler has the node's rights, so its history needs the visitor's right to the offsets.
-                @let lags = lags.get(&it.name).and_then(|it| it.as_deref().ok()).unwrap_or_default();
+            @for (it, lags, has_uncommitted) in rows { tr {
                 td.wrap { (link("/groups/offsets", &it.name)) }
                 td { span.badge.ok[it.state == "Stable"].idle[it.state == "Empty"] { (it.state) } }
-                td.n { (total(lags)) }
+                td.n { (total(lags, has_uncommitted)) }
                 td.wide.spark { @if !lags.is_empty() { (charts::spark(&history(visit, &it.name))) } }
             } }
         },
@@ -86,16 +102,21 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
         group.members.iter().flat_map(|it| it.assignment.iter().map(move |id| (id, it))),
     );
     let passes = view::filter(request);
-    let mut all = Vec::from_iter(lags.iter().filter(|it| passes(&it.id.to_string())));
+    let uncommitted = uncommitted(&group, &lags);
+    let committed = lags.iter().map(|it| (&it.id, Some(it)));
+    let all = committed.chain(uncommitted.iter().map(|id| (*id, None)));
+    let mut all = Vec::from_iter(all.filter(|(id, _)| passes(&id.to_string())));
     match request.field("sort") {
-        "lag" => all.sort_by_key(|it| Reverse(it.lag)),
-        _ => all.sort_by_key(|it| it.lag.is_some()),
+        "lag" => all.sort_by_key(|(_, it)| Reverse(it.and_then(|it| it.lag))),
+        _ => all.sort_by_key(|(id, it)| (it.is_none_or(|it| it.lag.is_some()), *id)),
     }
     let mut points = history(visit, name);
     let now = lags.iter().try_fold(0u64, |sum, it| sum.checked_add_signed(it.lag?));
     points.extend(now.map(|lag| (units::now(), lag)));
     let most = lags.iter().filter_map(|it| it.lag).max().unwrap_or(0);
     let (rows, foot) = view::paged(request, &all);
+    let unknown = Vec::from_iter(rows.iter().filter(|it| it.1.is_none()).map(|it| it.0.clone()));
+    let ends = visit.admin.offsets(&unknown, OffsetSpec::Latest).unwrap_or_default();
     let is_share = group.protocol == SHARE;
     let in_flight =
         lags.iter().filter_map(|it| it.window.as_ref()?.in_flight).reduce(i64::saturating_add);
@@ -112,11 +133,11 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
                 (note("bad", &format!("Offset {} holds {id} back:", record.offset), format!("{}.", record.state)))
             }
             dl.tiles {
-                (tile("Lag", "", total(&lags)))
+                (tile("Lag", "", total(&lags, !uncommitted.is_empty())))
                 (tile("State", "", &group.state))
                 (tile("Members", "", count(group.members.len())))
                 @if is_share { (tile("In flight", "", known(in_flight.map(count)))) }
-                (tile("Partitions", "", count(lags.len())))
+                (tile("Partitions", "", count(lags.len() + uncommitted.len())))
                 (tile("Protocol", "", &group.protocol))
                 (tile("Coordinator", "", format!("broker {}", group.coordinator)))
             }
@@ -126,18 +147,25 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
             section {
                 h2 { (if is_share { "Windows" } else { "Committed offsets" }) (view::order(request, "name", "lag")) }
                 (table(heading, html! {
-                    @for it in rows { tr {
-                        @let (partition, at) = (it.id.partition.to_string(), it.committed.to_string());
-                        @let next = [("name", &*it.id.topic), ("partition", &partition), ("from", "offset"), ("at", &at)];
-                        td.wrap { a href=(view::url("/topics/messages", &next)) title="The records that the group reads next" { (it.id) } }
-                        td.n { (count(it.committed)) }
-                        td.n.wide { (known(it.end.map(count))) }
-                        td { (charts::meter(it.lag.unwrap_or(0) as u64, most as u64, "")) (known(it.lag.map(count))) }
-                        @if let Some(window) = &it.window {
-                            td.n { (known(window.in_flight.map(count))) }
-                            td.n.wide { (known(window.redelivered.map(count))) }
+                    @for (id, it) in rows { tr {
+                        @let (committed, lag) = (it.map(|it| it.committed), it.and_then(|it| it.lag));
+                        @let end = it.map_or_else(|| ends.get(id)?.as_ref().ok().copied(), |it| it.end);
+                        @if let Some(at) = committed {
+                            @let (partition, at) = (id.partition.to_string(), at.to_string());
+                            @let next = [("name", &*id.topic), ("partition", &partition), ("from", "offset"), ("at", &at)];
+                            td.wrap { a href=(view::url("/topics/messages", &next)) title="The records that the group reads next" { (id) } }
                         } @else {
-                            td.wide.wrap.dim { (known(owners.get(&it.id).map(|it| format!("{} at {}", brief(&it.client_id), it.host)))) }
+                            td.wrap title="The group has no offset in it yet" { (id) }
+                        }
+                        td.n { (known(committed.map(count))) }
+                        td.n.wide { (known(end.map(count))) }
+                        td { (charts::meter(lag.unwrap_or(0) as u64, most as u64, "")) (known(lag.map(count))) }
+                        @if is_share {
+                            @let window = it.and_then(|it| it.window.as_ref());
+                            td.n { (known(window.and_then(|it| it.in_flight).map(count))) }
+                            td.n.wide { (known(window.and_then(|it| it.redelivered).map(count))) }
+                        } @else {
+                            td.wide.wrap.dim { (known(owners.get(id).map(|it| format!("{} at {}", brief(&it.client_id), it.host)))) }
                         }
                     } }
                 }))

@@ -15,6 +15,9 @@ use crate::units;
 const ENCODINGS: [(&str, &str); 4] =
     [("", "text"), ("hex", "hex"), ("base64", "Base64"), ("null", "null (tombstone)")];
 
+/// The largest key, value and headers together, in bytes.
+const RECORD_BYTES_MAX: usize = 256 << 10;
+
 pub(super) fn form(visit: &mut Visit<'_>) -> Result<Page> {
     let request = visit.request;
     let name = visit.admin.topic(request.field("name"))?.name;
@@ -51,6 +54,14 @@ pub(super) fn submit(visit: &mut Visit<'_>) -> Result<Response> {
         let wrong = || Error::Invalid("write each header as name=value".into());
         let (name, value) = line.split_once('=').ok_or_else(wrong)?;
         headers.push((name, Some(value.as_bytes())));
+    }
+    let fields = [&key, &value].map(|it| it.as_ref().map_or(0, Vec::len));
+    let bytes = fields[0] + fields[1] + request.field("headers").len();
+    if bytes > RECORD_BYTES_MAX {
+        let (has, max) = (units::count(bytes), units::bytes(RECORD_BYTES_MAX as u64));
+        let why =
+            format!("the record has {has} bytes, and this form takes {max}; use ringbolt produce");
+        return Err(Error::Invalid(why));
     }
     let record = NewRecord {
         timestamp: Timestamp(units::now()),

@@ -12,6 +12,11 @@ pub const HEAD_BYTES_MAX: usize = 16 << 10;
 pub const HEADERS_MAX: usize = 64;
 /// Longest body of a request, in bytes. The reset of 10,000 partitions fits.
 const BODY_BYTES_MAX: usize = 256 << 10;
+/// The same for the form that produces a record of up to 256 KiB. A form encodes punctuation in three bytes, and a
+/// line break in six.
+const RECORD_BODY_BYTES_MAX: usize = 1_600 << 10;
+/// Most fields of a form that are read. Each takes fifty times the two bytes that it needs.
+const FIELDS_MAX: usize = 128 << 10;
 
 pub fn check_method(method: &str) -> Result<(), Response> {
     match method {
@@ -20,10 +25,11 @@ pub fn check_method(method: &str) -> Result<(), Response> {
     }
 }
 
-pub fn check_body_length(bytes: usize) -> Result<(), Response> {
-    match bytes {
-        ..=BODY_BYTES_MAX => Ok(()),
-        _ => Err(Response::text(413, "the form is too large; use the command line")),
+pub fn check_body_length(target: &str, bytes: usize) -> Result<(), Response> {
+    let max = if target == "/topics/produce" { RECORD_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
+    match bytes <= max {
+        true => Ok(()),
+        false => Err(Response::text(413, "the form is too large; use the command line")),
     }
 }
 
@@ -81,7 +87,7 @@ impl Request {
         let (Some(length), None) = (length, header("transfer-encoding")) else {
             return Err(Response::text(411, "send a valid Content-Length"));
         };
-        check_body_length(length)?;
+        check_body_length(head.path.unwrap_or_default(), length)?;
         let Some(body) = body.get(..length) else { return Ok(None) };
         let headers = head.headers.iter().map(|it| (it.name, it.value));
         Ok(Some(Request::new(method, head.path.unwrap_or_default(), headers, body, peer)))
@@ -95,7 +101,9 @@ impl Request {
 
     /// The fields of a POST's form, or else of the query.
     pub fn fields(&self) -> &[(String, String)] {
-        self.fields.get_or_init(|| form_urlencoded::parse(&self.form).into_owned().collect())
+        self.fields.get_or_init(|| {
+            form_urlencoded::parse(&self.form).into_owned().take(FIELDS_MAX).collect()
+        })
     }
 
     /// The first field of this name; empty if there is none.

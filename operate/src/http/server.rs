@@ -142,14 +142,14 @@ impl Connection {
     async fn receive(&self, request: hyper::Request<Incoming>) -> Result<Request, Response> {
         let (head, mut incoming) = request.into_parts();
         check_method(head.method.as_str())?;
-        check_body_length(incoming.size_hint().lower() as usize)?;
+        check_body_length(head.uri.path(), incoming.size_hint().lower() as usize)?;
         let mut body = Vec::new();
         while let Some(frame) = poll_fn(|context| Pin::new(&mut incoming).poll_frame(context)).await
         {
             let frame =
                 frame.map_err(|_| Response::text(400, "the request's body is not whole"))?;
             body.extend_from_slice(&frame.into_data().unwrap_or_default());
-            check_body_length(body.len())?;
+            check_body_length(head.uri.path(), body.len())?;
         }
         let target = head.uri.path_and_query().map_or("", |it| it.as_str());
         let headers = head.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
