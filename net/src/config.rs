@@ -443,9 +443,16 @@ impl Layers {
     fn finish(mut self, hostname: &str) -> Result<Resolved, ConfigError> {
         let mut config = BrokerConfig::default();
         for row in settings::SETTINGS {
-            if let Some(given) = self.given.get(row.name)
-                && let Err(reason) = row.apply(&mut config, &given.text)
-            {
+            let Some(given) = self.given.get(row.name) else { continue };
+            let (text, unknown_hosts) = match row.name == connections::OVERRIDES.name {
+                true => connections::resolve_hosts(&given.text),
+                false => (given.text.clone(), Vec::new()),
+            };
+            let (source, name) = (&given.source, row.name);
+            let left_out =
+                |host| format!("{source}: {name} leaves out {host}, which has no address");
+            self.warnings.extend(unknown_hosts.into_iter().map(left_out));
+            if let Err(reason) = row.apply(&mut config, &text) {
                 let message = format!("{} cannot be `{}`: {reason}", row.name, given.text);
                 self.problem(given.source.clone(), message);
             }

@@ -83,8 +83,6 @@ fn apis() -> String {
 }
 
 fn settings() -> String {
-    let rates = [dynamic::LEADER_RATE, dynamic::FOLLOWER_RATE, dynamic::MOVE_RATE];
-    let not_in_files = rates.into_iter().chain(names::all_ignored());
     let (of_listener, of_node): (Vec<_>, Vec<_>) =
         trust::rows().partition(|row| trust::is_per_listener(row.name));
     [
@@ -92,7 +90,7 @@ fn settings() -> String {
         topic_settings(),
         node_settings("Security", of_node),
         node_settings("Security per listener", of_listener),
-        node_settings("Dynamic only", not_in_files.filter_map(dynamic::row)),
+        node_settings("Dynamic only", names::all_ignored().filter_map(dynamic::row)),
         ignored_settings(),
     ]
     .concat()

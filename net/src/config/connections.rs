@@ -1,7 +1,7 @@
 //! Limits on the connections of clients (KIP-402, KIP-612). They may change while a broker runs.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, ToSocketAddrs};
 
 use super::settings::{Apply, Setting, Values};
 
@@ -60,7 +60,29 @@ impl ConnectionLimits {
     }
 }
 
-/// Parses `address:count,…`. Kafka also takes host names; a shard cannot wait for DNS.
+/// Replaces each host name in `host:count,…` by its addresses. Waits for DNS, so it is only for the start. A name without
+/// an address is left out, and returned.
+pub(super) fn resolve_hosts(text: &str) -> (String, Vec<&str>) {
+    let (mut items, mut unknown) = (Vec::new(), Vec::new());
+    for item in text.split(',').map(str::trim) {
+        let is_name = |host: &str| host.trim_matches(['[', ']', ' ']).parse::<IpAddr>().is_err();
+        let named = item.rsplit_once(':').filter(|(host, count)| {
+            is_name(host)
+                && host.contains(char::is_alphabetic)
+                && count.trim().parse::<usize>().is_ok()
+        });
+        match named.map(|(host, count)| ((host.trim(), 0).to_socket_addrs(), host, count)) {
+            None => items.push(item.to_owned()),
+            Some((Ok(found), _, count)) => {
+                items.extend(found.map(|it| format!("{}:{count}", it.ip())))
+            }
+            Some((Err(_), host, _)) => unknown.push(host),
+        }
+    }
+    (items.join(","), unknown)
+}
+
+/// Parses `address:count,…`. A dynamic value has no host names, because a shard cannot wait for DNS.
 fn overrides(text: &str) -> Result<BTreeMap<IpAddr, usize>, String> {
     let parse = |item: &str| {
         let (address, count) = item.rsplit_once(':')?;
@@ -97,7 +119,7 @@ pub(super) const OVERRIDES: Setting = Setting {
     values: Values::Text,
     default: "",
     unit: "",
-    sentence: "Addresses with a limit of their own, such as 10.0.0.1:200,[::1]:50.",
+    sentence: "Addresses with a limit of their own, such as 10.0.0.1:200,[::1]:50; host names are resolved at the start.",
     apply: Apply::Text(|config, text| {
         overrides(text).map(|all| config.connections.overrides = all)
     }),

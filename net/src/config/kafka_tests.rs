@@ -248,3 +248,13 @@ fn tools_find_kafkas_other_names() {
         assert_eq!(Vec::from_iter(found), [value], "{name}");
     }
 }
+
+#[test]
+fn a_host_name_among_the_overrides_is_resolved_at_the_start() {
+    let resolved = read("max.connections.per.ip.overrides=localhost:200, 10.0.0.1:3", "").unwrap();
+    let max_of = |address: [u8; 4]| resolved.config.connections.max_of(address.into());
+    assert_eq!([max_of([127, 0, 0, 1]), max_of([10, 0, 0, 1])], [200, 3]);
+    for wrong in ["localhost", "localhost:many", "10.0.0:1"] {
+        assert!(read(&format!("max.connections.per.ip.overrides={wrong}"), "").is_err(), "{wrong}");
+    }
+}

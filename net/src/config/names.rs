@@ -1,9 +1,8 @@
 //! Names of Kafka's broker settings that mean nothing here. A file that holds some is accepted,
 //! and one warning lists them, so that a Kafka broker's file can be brought along as it is.
 //!
-//! The names are those of Kafka 4.3.1's `AbstractKafkaConfig.CONFIG_DEF`, printed by a program, and
-//! those that 4.4 adds to it; without the ones that have a row in [`super::settings`], in
-//! [`super::trust`] or in `engine::config`.
+//! The names are those of Kafka 4.4's `ConfigDef`s, without the ones that have a row in [`super::settings`], in
+//! [`super::trust`] or in `engine::config`. `scripts/operate/kafka_setups` compares them with the pinned jars.
 
 /// Why a Kafka setting is ignored here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,26 +70,28 @@ const MEANINGLESS: &str = "
     delegation.token.expiry.check.interval.ms delete.records.purgatory.purge.interval.requests
     early.start.listeners
     fetch.purgatory.purge.interval.requests
-    follower.fetch.last.tiered.offset.enable group.consumer.assignor.offload.enable
+    follower.fetch.last.tiered.offset.enable follower.replication.throttled.rate
+    group.consumer.assignor.offload.enable
     group.consumer.regex.refresh.interval.ms group.coordinator.append.linger.ms
     group.coordinator.background.threads group.coordinator.cached.buffer.max.bytes
     group.coordinator.threads
-    group.share.assignor.offload.enable group.share.assignors
+    group.share.assignor.offload.enable group.share.assignors group.share.dlq.manager.class.name
     group.share.initialize.retry.interval.ms
     group.share.persister.class.name
-    group.streams.assignment.interval.ms
-    group.streams.assignor.offload.enable group.streams.heartbeat.interval.ms
+    group.streams.acceptable.recovery.lag group.streams.assignment.interval.ms
+    group.streams.assignor.offload.enable group.streams.assignors group.streams.heartbeat.interval.ms
     group.streams.initial.rebalance.delay.ms group.streams.max.assignment.interval.ms
     group.streams.max.heartbeat.interval.ms group.streams.max.session.timeout.ms
-    group.streams.max.size group.streams.max.standby.replicas
+    group.streams.max.size group.streams.max.standby.replicas group.streams.max.warmup.replicas
     group.streams.min.assignment.interval.ms group.streams.min.heartbeat.interval.ms
     group.streams.min.session.timeout.ms group.streams.min.task.offset.interval.ms
-    group.streams.num.standby.replicas group.streams.session.timeout.ms
+    group.streams.num.standby.replicas group.streams.num.warmup.replicas
+    group.streams.rack.aware.assignment.tags group.streams.session.timeout.ms
     group.streams.task.offset.interval.ms group.streams.topology.description.plugin.class
     initial.broker.registration.timeout.ms internal.metadata.delete.delay.millis
     internal.metadata.log.segment.bytes internal.metadata.max.batch.size.in.bytes
     kafka.csv.metrics.dir kafka.metrics.polling.interval.secs kafka.metrics.reporters
-    log.cleaner.io.buffer.load.factor log.cleaner.io.buffer.size
+    leader.replication.throttled.rate log.cleaner.io.buffer.load.factor log.cleaner.io.buffer.size
     log.cleaner.io.max.bytes.per.second log.dir.failure.timeout.ms
     log.flush.offset.checkpoint.interval.ms log.flush.start.offset.checkpoint.interval.ms
     log.initial.task.delay.ms metadata.log.max.snapshot.interval.ms
@@ -116,7 +117,8 @@ const MEANINGLESS: &str = "
     remote.log.metadata.manager.listener.name remote.log.reader.max.pending.tasks
     remote.log.reader.threads remote.log.storage.manager.class.name
     remote.log.storage.manager.class.path remote.log.storage.manager.impl.prefix
-    remote.log.storage.system.enable replica.fetch.backoff.ms replica.fetch.max.bytes
+    remote.log.storage.system.enable replica.alter.log.dirs.io.max.bytes.per.second
+    replica.fetch.backoff.ms replica.fetch.max.bytes
     replica.fetch.min.bytes replica.fetch.response.max.bytes replica.fetch.wait.max.ms
     replica.high.watermark.checkpoint.interval.ms
     replica.socket.receive.buffer.bytes replica.socket.timeout.ms replication.quota.window.num
@@ -127,6 +129,7 @@ const MEANINGLESS: &str = "
     sasl.login.read.timeout.ms sasl.login.refresh.buffer.seconds
     sasl.login.refresh.min.period.seconds sasl.login.refresh.window.factor
     sasl.login.refresh.window.jitter sasl.login.retry.backoff.max.ms sasl.login.retry.backoff.ms
+    sasl.oauthbearer.allow.unverified.audience sasl.oauthbearer.allow.unverified.issuer
     sasl.oauthbearer.assertion.algorithm sasl.oauthbearer.assertion.claim.aud
     sasl.oauthbearer.assertion.claim.exp.seconds sasl.oauthbearer.assertion.claim.iss
     sasl.oauthbearer.assertion.claim.jti.include sasl.oauthbearer.assertion.claim.nbf.seconds
@@ -153,7 +156,7 @@ const MEANINGLESS: &str = "
     unstable.api.versions.enable unstable.feature.versions.enable
 ";
 
-/// Settings that Kafka had before 4.0.
+/// Settings that earlier releases of Kafka had.
 const REMOVED: &str = "
     advertised.host.name advertised.port broker.id.generation.enable
     control.plane.listener.name controlled.shutdown.max.retries
@@ -163,6 +166,7 @@ const REMOVED: &str = "
     password.encoder.cipher.algorithm password.encoder.iterations password.encoder.key.length
     password.encoder.keyfactory.algorithm password.encoder.old.secret password.encoder.secret
     controller.message.queue.size eligible.leader.replicas.enable group.coordinator.new.enable
+    group.share.enable
     leader.imbalance.per.broker.percentage metadata.log.segment.min.bytes replica.lag.max.messages
     port quota.consumer.default quota.producer.default reserved.broker.max.id
     zookeeper.clientCnxnSocket zookeeper.connect zookeeper.connection.timeout.ms

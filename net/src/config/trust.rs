@@ -11,9 +11,10 @@ use security::{Protocol, Secret};
 
 use super::admin::HTTPS_LISTENER;
 use super::settings::Setting;
-use super::{BrokerConfig, Layers, Shown, Source, listeners, names, nearest, variable_name};
+use super::{BrokerConfig, Layers, Shown, Source, listeners, names, variable_name};
 
 mod rows;
+mod unknown;
 
 const PREFIX: &str = "listener.name.";
 const MAP: &str = "listener.security.protocol.map";
@@ -99,7 +100,12 @@ impl Layers {
             }
             known.push(HTTPS_LISTENER.into());
         }
-        let mut values = self.values(&known);
+        let opened = config.listeners.iter().map(|listener| listener.name.clone());
+        let mut used = opened.chain(listeners::names(self.text("controller.listener.names")));
+        let protocol = |name: &str| map.get(name).copied().or(Protocol::parse(name).ok());
+        let is_protected = config.admin.has_tls
+            || used.any(|name| protocol(&name).is_some_and(|it| it != Protocol::Plaintext));
+        let mut values = self.values(&known, is_protected);
         if let Some(path) = java_options::property(&self.java_options, JAAS_FILE)
             && let Some(row) = rows().find(|row| row.name == JAAS_FILE)
         {
@@ -107,8 +113,13 @@ impl Layers {
             values.entry(JAAS_FILE.into()).or_insert((row, path.into(), source));
         }
         for (key, (row, text, source)) in &values {
-            if let Err(why) = row.apply(config, text.expose_text()) {
-                self.problem(source.clone(), format!("{key}: {why}"));
+            match row.apply(config, text.expose_text()) {
+                Ok(()) => {}
+                // The keys are sorted, so the authorizer is known by now. Without one this decides nothing.
+                Err(why) if key == "super.users" && !config.security.authorizer => {
+                    self.warnings.push(format!("{source}: {key}: {why}"));
+                }
+                Err(why) => self.problem(source.clone(), format!("{key}: {why}")),
             }
         }
         // After an error, these would mostly repeat it.
@@ -119,9 +130,10 @@ impl Layers {
         shown(values)
     }
 
-    fn values(&mut self, listeners: &[String]) -> Values {
+    /// `is_protected`: one of the node's listeners has TLS or SASL.
+    fn values(&mut self, listeners: &[String], is_protected: bool) -> Values {
         let keys = if self.trust.is_empty() { Vec::new() } else { keys(listeners) };
-        let mut values = Values::new();
+        let (mut values, mut unknown) = (Values::new(), Vec::new());
         for (name, text, source) in std::mem::take(&mut self.trust) {
             // Kafka's images write `_` as `__`, and `-` as `___`.
             let variable = name.replace("___", "_").replace("__", "_");
@@ -132,10 +144,14 @@ impl Layers {
             match found {
                 Some((key, Some(row))) => drop(values.insert(key.clone(), (row, text, source))),
                 Some((key, None)) => self.ignored.push(key.clone()),
-                None => {
-                    let guess = nearest(&name, keys.iter().map(|(key, _)| key.as_str()));
-                    self.problem(source, format!("unknown setting or listener in {name}{guess}"));
-                }
+                None => unknown.push((name, source)),
+            }
+        }
+        let known = unknown::Known { listeners, keys: &keys, values: &values, is_protected };
+        for (name, source) in unknown {
+            match known.judge(&name, &source) {
+                Ok(warning) => self.warnings.push(format!("{source}: {warning}")),
+                Err(message) => self.problem(source, message),
             }
         }
         values

@@ -3,10 +3,11 @@
 
 use engine::config::Kind;
 
-use super::{Layers, Resolved, Shown, Source, log, settings};
+use super::{Layers, Resolved, Shown, Source, dynamic, log, settings};
 
 const USE_LISTENERS: &str = "write the address into listeners and advertised.listeners";
 const USE_METRICS: &str = "no Java reporter runs; set admin.listener, and scrape its /metrics";
+const USE_DYNAMIC: &str = "as in Kafka, it counts only if it is set with `ringbolt config set`";
 const USE_QUOTAS: &str = "set a default quota with `ringbolt quota set`";
 
 /// A setting, its value that asks for nothing, and the advice for any other value.
@@ -16,14 +17,17 @@ const UNMET: &[(&str, &str, &str)] = &[
     ("controlled.shutdown.enable", "true", "a broker that stops hands its partitions over first"),
     ("controller.quorum.auto.join.enable", "false", "add a controller with `ringbolt quorum add`"),
     ("cordoned.log.dirs", "", "cordon a whole broker with `ringbolt config set`, and the value *"),
+    (dynamic::FOLLOWER_RATE, "", USE_DYNAMIC),
     ("host.name", "", USE_LISTENERS),
     ("kafka.metrics.reporters", "", USE_METRICS),
+    (dynamic::LEADER_RATE, "", USE_DYNAMIC),
     ("log.cleaner.io.max.bytes.per.second", "", "compaction yields to clients, but has no rate"),
     ("metric.reporters", "", USE_METRICS),
     ("port", "9092", USE_LISTENERS),
     ("queued.max.request.bytes", "-1", "bound that memory with shard.queued.bytes.max"),
     ("quota.consumer.default", "", USE_QUOTAS),
     ("quota.producer.default", "", USE_QUOTAS),
+    (dynamic::MOVE_RATE, "", USE_DYNAMIC),
     (
         "remote.log.storage.system.enable",
         "false",

@@ -24,7 +24,7 @@ fn a_setting_that_cannot_be_honoured_stops_the_start_and_shows_no_secret() {
         ),
         ("listener.name.sasl_plaintext.super.users=User:a", "unknown setting"),
         ("ssl.client.aut=required", "did you mean ssl.client.auth?"),
-        ("super.users=User:a,User:b", "separate by `;`"),
+        ("super.users=User:a,User:b\nauthorizer.class.name=StandardAuthorizer", "separate by `;`"),
         ("listener.security.protocol.map=A:TLS", "`TLS` is not PLAINTEXT"),
         ("listeners=SASL_PLAINTEXT://h:1,B://h:2", "as in B:SASL_SSL"),
         ("link.allowed.urls=file:/token,*", "`*` is not file:PATH"),
@@ -42,6 +42,44 @@ fn a_setting_that_cannot_be_honoured_stops_the_start_and_shows_no_secret() {
     let torn = read("ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nhunter2\nhunter3", &[]);
     assert!(torn.is_err_and(|error| error.contains("backslash") && !error.contains("hunt")));
     assert!(read("", &[("RINGBOLT_AUTHORIZER_CLASS", "StandardAuthorizer")]).is_err());
+}
+
+#[test]
+fn a_line_that_can_have_no_effect_only_warns() {
+    for (line, expected) in [
+        ("super.users=User:a,User:b", "separate by `;`"),
+        ("listener.name.former.ssl.client.auth=required", "no such listener"),
+        ("listener.name.old_one.plain.sasl.jaas.config=hunter2", "no such listener"),
+        ("leader.replication.throttled.rate=1", "ringbolt config set"),
+        ("group.share.enable=true", "group.share.enable"),
+    ] {
+        let warnings = read(&format!("{SCRAM}{line}"), &[]).expect(line).warnings.concat();
+        assert!(warnings.contains(expected) && !warnings.contains("hunt"), "{line}: {warnings}");
+    }
+    let misspelt = "listener.name.sasl_plaintext.scram-sha-265.sasl.jaas.config=x";
+    assert!(read(&format!("{SCRAM}{misspelt}"), &[]).is_err());
+}
+
+#[test]
+fn an_unknown_variable_of_kafka_stops_the_start_only_as_a_near_miss_that_matters() {
+    let protected = "listeners=SSL://h:1\nssl.keystore.location=k\n";
+    for (file, variable, stops) in [
+        ("", "KAFKA_SSL_ENABLED_MECHANISMS", false),
+        (SCRAM, "KAFKA_SSL_ENABLED_MECHANISMS", false),
+        (SCRAM, "KAFKA_SASL_OAUTHBEARER_EXPECTED_SCOPE", false),
+        (SCRAM, "KAFKA_CFG_LISTENER_NAME_FORMER_SSL_CLIENT_AUTH", false),
+        ("", "KAFKA_SSL_CLIENT_AUT", false),
+        (protected, "KAFKA_SSL_CLIENT_AUT", true),
+        (protected, "KAFKA_LISTENER_NAME_SSL_SSL_CLIENT_AUT", true),
+        (protected, "KAFKA_LISTENER_NAME_SLS_SSL_CLIENT_AUTH", true),
+        ("", "KAFKA_AUTHORIZER_CLASS", true),
+        ("", "KAFKA_CFG_AUTHORISER_CLASS_NAME", true),
+    ] {
+        let read = read(&format!("{file}kafka.variables=true"), &[(variable, "x")]);
+        assert_eq!(read.is_err(), stops, "{variable}");
+        let said = read.map_or_else(|error| error, |it| it.warnings.concat());
+        assert!(said.contains(variable) && !said.contains("RINGBOLT"), "{said}");
+    }
 }
 
 #[test]
