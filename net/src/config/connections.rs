@@ -119,7 +119,7 @@ pub(super) const OVERRIDES: Setting = Setting {
     values: Values::Text,
     default: "",
     unit: "",
-    sentence: "Addresses with a limit of their own, such as 10.0.0.1:200,[::1]:50; host names are resolved at the start.",
+    sentence: "Addresses with a limit of their own, such as 10.0.0.1:200,[::1]:50.",
     apply: Apply::Text(|config, text| {
         overrides(text).map(|all| config.connections.overrides = all)
     }),

@@ -149,7 +149,7 @@ impl Layers {
         }
         let known = unknown::Known { listeners, keys: &keys, values: &values, is_protected };
         for (name, source) in unknown {
-            match known.judge(&name, &source) {
+            match known.check(&name, &source) {
                 Ok(warning) => self.warnings.push(format!("{source}: {warning}")),
                 Err(message) => self.problem(source, message),
             }
