@@ -154,7 +154,7 @@ def drop_unsynced_segments(node: Node) -> int:
     assert len(segments) <= PARTITIONS, segments
     for path in segments:
         path.write_bytes(b"")
-    return PARTITIONS
+    return len(segments)
 
 
 def upgrade(old: str, killed: bool, old_shards: int) -> None:
@@ -168,7 +168,7 @@ def upgrade(old: str, killed: bool, old_shards: int) -> None:
         workload.fill(had_transactions)
         if killed:
             node.kill()
-            stop = f"kill -9, {drop_unsynced_segments(node)} segments only in the journal"
+            stop = f"kill -9, {drop_unsynced_segments(node)} segments emptied"
         else:
             assert node.stop() == 0
             stop = "clean stop"
