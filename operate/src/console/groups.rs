@@ -58,7 +58,8 @@ fn rows(visit: &mut Visit<'_>, groups: &[GroupListing]) -> Markup {
         // One at a time: members choose the size of their metadata.
         let names = std::slice::from_ref(&listed.name);
         let group = has_members.then(|| visit.admin.describe_groups(names).and_then(only).ok());
-        group.flatten().is_some_and(|it| !uncommitted(&it, lags).is_empty())
+        // A group that cannot be described may have some.
+        group.is_some_and(|it| it.is_none_or(|it| !uncommitted(&it, lags).is_empty()))
     };
     // The sampler has the node's rights, so its history needs the visitor's right to the offsets.
     let rows = Vec::from_iter(groups.iter().map(|it| {
