@@ -22,6 +22,7 @@ use std::ops::Deref;
 use zerocopy::byteorder::big_endian::{I16, I32, I64, U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::crc::{crc32c, crc32c_append};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use crate::time::Timestamp;
 
@@ -425,7 +426,7 @@ impl<'a> Batch<'a> {
     }
 
     fn computed_crc(&self) -> u32 {
-        crc32c::crc32c(&self.bytes[CRC_FROM..])
+        crc32c(&self.bytes[CRC_FROM..])
     }
 }
 
@@ -501,8 +502,8 @@ pub fn stamp(bytes: &mut [u8], stamp: Stamp) {
 fn stamp_times(header: &mut Header, payload: &[u8], kind: TimestampType, max_timestamp: Timestamp) {
     header.attributes.set(header.attributes().with_timestamp_type(kind).0);
     header.max_timestamp.set(max_timestamp.0);
-    let crc = crc32c::crc32c(&header.as_bytes()[CRC_FROM..]);
-    header.crc.set(crc32c::crc32c_append(crc, payload));
+    let crc = crc32c(&header.as_bytes()[CRC_FROM..]);
+    header.crc.set(crc32c_append(crc, payload));
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 use std::io;
 use std::path::Path;
 
+use crate::crc::{crc32c, crc32c_append};
 use crate::env::{Env, File, Open};
 use crate::ids::TopicPartition;
 use crate::producers::{ProducerSnapshot, ProducersSnapshot, WINDOW_BATCHES, WrittenSnapshot};
@@ -89,13 +90,13 @@ impl Checkpoint {
         bytes.extend_from_slice(&MAGIC.to_le_bytes());
         bytes.extend_from_slice(&VERSION.to_le_bytes());
         bytes.extend_from_slice(&(body.len() as u32).to_le_bytes());
-        let (crc, committed) = (crc32c::crc32c(&body), self.committed.to_le_bytes());
+        let (crc, committed) = (crc32c(&body), self.committed.to_le_bytes());
         bytes.extend_from_slice(&crc.to_le_bytes());
         bytes.extend_from_slice(&facts);
         bytes.extend_from_slice(&body);
         if self.committed > 0 {
             bytes.extend_from_slice(&committed);
-            bytes.extend_from_slice(&crc32c::crc32c_append(crc, &committed).to_le_bytes());
+            bytes.extend_from_slice(&crc32c_append(crc, &committed).to_le_bytes());
         }
         bytes
     }
@@ -109,7 +110,7 @@ impl Checkpoint {
         aligned.extend_from_slice(body);
         let checkpoint = rkyv::from_bytes::<Checkpoint, rkyv::rancor::Error>(&aligned).ok()?;
         let committed = behind[body.len()..].split_first_chunk().filter(|(committed, crc)| {
-            crc.starts_with(&crc32c::crc32c_append(crc32c::crc32c(body), *committed).to_le_bytes())
+            crc.starts_with(&crc32c_append(crc32c(body), *committed).to_le_bytes())
         });
         let committed = committed.map_or(0, |(committed, _)| u64::from_le_bytes(*committed));
         Some(Checkpoint { committed, ..checkpoint })
@@ -197,7 +198,7 @@ fn body<'b>(slot: &[u8], version: u32, behind: &'b [u8]) -> Option<&'b [u8]> {
         return None;
     }
     let body = behind.get(..word(8)? as usize)?;
-    (crc32c::crc32c(body) == word(12)?).then_some(body)
+    (crc32c(body) == word(12)?).then_some(body)
 }
 
 /// A slot that has a file.

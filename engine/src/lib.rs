@@ -56,7 +56,7 @@
 //! * [`env`](mod@env): the seams. Everything that can be learnt from outside (clock, disk, chance)
 //!   comes through them. [`env::real`] runs on epoll or io_uring, with one set of promises;
 //!   [`env::sim`] runs on a seed, and its disks lose what was not synced.
-//! * [`ids`], [`time`], [`wait`]: the vocabulary. [`histogram`]: how long things take.
+//! * [`ids`], [`time`], [`wait`], [`crc`]: the vocabulary. [`histogram`]: how long things take.
 //!
 //! ## Absent on purpose
 //!
@@ -67,6 +67,7 @@ pub mod batch;
 pub mod checkpoint;
 pub mod compaction;
 pub mod config;
+pub mod crc;
 pub mod env;
 pub mod epochs;
 pub mod histogram;

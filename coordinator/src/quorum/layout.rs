@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::crc::crc32c;
 use engine::ids::BrokerId;
 use engine::time::Timestamp;
 use rkyv::api::high::{HighDeserializer, HighSerializer, HighValidator};
@@ -227,7 +228,7 @@ where
     bytes.extend_from_slice(magic);
     bytes.extend_from_slice(&version.to_le_bytes());
     bytes.extend_from_slice(&(body.len() as u32).to_le_bytes());
-    bytes.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());
+    bytes.extend_from_slice(&crc32c(&body).to_le_bytes());
     bytes.extend_from_slice(&body);
     bytes
 }
@@ -271,7 +272,7 @@ where
     }
     let corrupt = |reason: &str| SealError::Corrupt(reason.to_string());
     let body = rest.get(..word(8) as usize).ok_or_else(|| corrupt("it is cut short"))?;
-    if crc32c::crc32c(body) != word(12) {
+    if crc32c(body) != word(12) {
         return Err(corrupt("its checksum does not match"));
     }
     read(body).map_err(SealError::Corrupt)

@@ -15,6 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use engine::crc::crc32c;
 use engine::env::{Env, File, Open, patiently};
 use engine::mutants::armed;
 use openraft::async_runtime::Mutex;
@@ -236,7 +237,7 @@ fn encode(meta: &SnapshotMeta, body: &[u8]) -> Vec<u8> {
     bytes.extend_from_slice(&(body.len() as u64).to_le_bytes());
     bytes.extend_from_slice(&head);
     bytes.extend_from_slice(body);
-    let crc = crc32c::crc32c(&bytes[16..]);
+    let crc = crc32c(&bytes[16..]);
     bytes[12..16].copy_from_slice(&crc.to_le_bytes());
     bytes
 }
@@ -260,7 +261,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Snapshot, SealError> {
         return Err(corrupt("its lengths are invalid"));
     };
     let checked = bytes.get(16..end).ok_or_else(|| corrupt("it is cut short"))?;
-    if crc32c::crc32c(checked) != word(12) {
+    if crc32c(checked) != word(12) {
         return Err(corrupt("its checksum does not match"));
     }
     let meta: SnapshotMetaV1 =

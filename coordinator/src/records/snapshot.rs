@@ -14,6 +14,7 @@
 
 use std::collections::BTreeMap;
 
+use engine::crc::crc32c;
 use engine::ids::{BrokerEpoch, BrokerId, Offset, ProducerId, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -143,7 +144,7 @@ pub fn encode(cluster: &Cluster, offset: Offset) -> Vec<u8> {
     bytes.extend_from_slice(&offset.value().to_le_bytes());
     bytes.extend_from_slice(&(archive.len() as u64).to_le_bytes());
     bytes.extend_from_slice(&archive);
-    let crc = crc32c::crc32c(&bytes[16..]);
+    let crc = crc32c(&bytes[16..]);
     bytes[12..16].copy_from_slice(&crc.to_le_bytes());
     bytes
 }
@@ -164,7 +165,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Cluster, Offset), SnapshotError> {
     let Some(checked) = end.and_then(|end| bytes.get(16..end)) else {
         return Err(corrupt("it is cut short"));
     };
-    if crc32c::crc32c(checked) != word(12) {
+    if crc32c(checked) != word(12) {
         return Err(corrupt("its checksum does not match"));
     }
     let offset = i64::try_from(long(16)).ok().and_then(Offset::from_wire);

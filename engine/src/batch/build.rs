@@ -11,6 +11,7 @@ use super::{
     Attributes, Batch, CRC_FROM, Codec, HEADER_BYTES, Header, LENGTH_OVERHEAD, MAGIC, Producer,
     Sequence, TimestampType,
 };
+use crate::crc::crc32c;
 use crate::time::Timestamp;
 
 /// Most bytes that a control batch may decompress to. In practice they are never compressed.
@@ -211,7 +212,7 @@ impl BatchBuilder {
             .map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;
         let mut header = self.header(length);
         batch[..HEADER_BYTES].copy_from_slice(header.as_bytes());
-        header.crc.set(crc32c::crc32c(&batch[CRC_FROM..]));
+        header.crc.set(crc32c(&batch[CRC_FROM..]));
         batch[..HEADER_BYTES].copy_from_slice(header.as_bytes());
         Ok(batch)
     }

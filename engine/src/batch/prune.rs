@@ -17,6 +17,7 @@ use super::{
     Attributes, Batch, CRC_FROM, Codec, Compression, HEADER_BYTES, Header, LENGTH_OVERHEAD, Record,
     Records,
 };
+use crate::crc::crc32c;
 use crate::ids::{LeaderEpoch, Offset};
 use crate::time::Timestamp;
 
@@ -224,7 +225,7 @@ fn seal(mut header: Header, out: &mut [u8]) -> Result<(), RecordFault> {
     let length = i32::try_from(out.len() - LENGTH_OVERHEAD).map_err(|_| RecordFault::Bomb)?;
     header.length.set(length);
     out[..HEADER_BYTES].copy_from_slice(header.as_bytes());
-    let crc = crc32c::crc32c(&out[CRC_FROM..]);
+    let crc = crc32c(&out[CRC_FROM..]);
     let (header, _) = Header::mut_from_prefix(out).expect("it was written just now");
     header.crc.set(crc);
     Ok(())

@@ -1,6 +1,7 @@
 //! The state of a log that no segment holds: [`Facts`], in a format that never changes.
 
 use super::{BARE_VERSION, Checkpoint, HEAD_BYTES, MAGIC, bare};
+use crate::crc::crc32c;
 use crate::ids::TopicPartition;
 
 /// The state that no segment holds. Every version of a slot has these after its head, in the same
@@ -52,7 +53,7 @@ impl Facts {
             bytes.extend_from_slice(&epoch.to_le_bytes());
             bytes.extend_from_slice(&start.to_le_bytes());
         }
-        let crc = crc32c::crc32c(&bytes);
+        let crc = crc32c(&bytes);
         bytes.extend_from_slice(&crc.to_le_bytes());
         bytes
     }
@@ -85,7 +86,7 @@ impl Facts {
             let epoch = i32::from_le_bytes(rest.take()?);
             facts.epochs.push((epoch, u64::from_le_bytes(rest.take()?)));
         }
-        let crc = crc32c::crc32c(&bytes[..bytes.len() - rest.0.len()]);
+        let crc = crc32c(&bytes[..bytes.len() - rest.0.len()]);
         (u32::from_le_bytes(rest.take()?) == crc).then_some((facts, rest.0))
     }
 

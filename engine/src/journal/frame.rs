@@ -15,6 +15,7 @@
 use zerocopy::byteorder::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::crc::crc32c;
 use crate::ids::Offset;
 
 /// "RBjh", the first word of the header.
@@ -73,7 +74,7 @@ impl Header {
             live_from: self.live_from.map(Into::into),
             crc: 0.into(),
         };
-        raw.crc = crc32c::crc32c(raw.as_bytes()).into();
+        raw.crc = crc32c(raw.as_bytes()).into();
         raw.as_bytes().to_vec()
     }
 
@@ -113,7 +114,7 @@ impl OldHeader {
             part_bytes: self.part_bytes.into(),
             crc: 0.into(),
         };
-        raw.crc = crc32c::crc32c(raw.as_bytes()).into();
+        raw.crc = crc32c(raw.as_bytes()).into();
         raw.as_bytes().to_vec()
     }
 
@@ -168,7 +169,7 @@ impl Head {
             len: self.len.into(),
         };
         frame[..HEAD_BYTES].copy_from_slice(raw.as_bytes());
-        let crc = crc32c::crc32c(&frame[COVERED_FROM..HEAD_BYTES + self.len as usize]);
+        let crc = crc32c(&frame[COVERED_FROM..HEAD_BYTES + self.len as usize]);
         frame[4..COVERED_FROM].copy_from_slice(&crc.to_le_bytes());
     }
 
@@ -193,7 +194,7 @@ impl Head {
     pub fn body(self, frame: &[u8]) -> Option<&[u8]> {
         let covered = frame.get(COVERED_FROM..self.size())?;
         let stored = u32::from_le_bytes(frame[4..COVERED_FROM].try_into().expect("four bytes"));
-        (crc32c::crc32c(covered) == stored).then(|| &frame[HEAD_BYTES..self.size()])
+        (crc32c(covered) == stored).then(|| &frame[HEAD_BYTES..self.size()])
     }
 }
 

@@ -16,6 +16,7 @@ use zerocopy::byteorder::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::markers::{self, Ended, MARKERS_MAX, Markers};
+use crate::crc::{crc32c, crc32c_append};
 use crate::ids::Offset;
 use crate::time::Timestamp;
 
@@ -97,7 +98,7 @@ impl Summary {
             max_timestamp: self.max_timestamp.0.into(),
             crc: 0.into(),
         };
-        raw.crc = crc32c::crc32c(raw.as_bytes()).into();
+        raw.crc = crc32c(raw.as_bytes()).into();
         raw.as_bytes().to_vec()
     }
 
@@ -296,7 +297,7 @@ impl Index {
         for ended in ended() {
             bytes.extend_from_slice(markers::Row::from(ended).as_bytes());
         }
-        head.crc = crc32c::crc32c(&bytes).into();
+        head.crc = crc32c(&bytes).into();
         bytes[..size_of::<Head>()].copy_from_slice(head.as_bytes());
         let saved = Saved { entries: all, last, bytes: saved.bytes + bytes.len() as u64 };
         Some((bytes, saved))
@@ -340,9 +341,9 @@ impl Index {
         let (rows, rest) = rest.split_at_checked(count * size_of::<Row>())?;
         let ended = rest.get(..head.ended.get() as usize * size_of::<markers::Row>())?;
         let crc_at = size_of::<Head>() - 4;
-        let crc = crc32c::crc32c(&bytes[..crc_at]);
-        let crc = crc32c::crc32c_append(crc32c::crc32c_append(crc, &[0; 4]), rows);
-        let crc = crc32c::crc32c_append(crc, ended);
+        let crc = crc32c(&bytes[..crc_at]);
+        let crc = crc32c_append(crc32c_append(crc, &[0; 4]), rows);
+        let crc = crc32c_append(crc, ended);
         let whole = head.magic.get() == MAGIC
             && head.version.get() == VERSION
             && head.base.get() == base.value()

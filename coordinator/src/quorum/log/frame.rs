@@ -13,6 +13,8 @@
 //! A frame names its predecessor, so frames left over from a truncation can never follow the frames
 //! that replaced them.
 
+use engine::crc::crc32c;
+
 use super::super::layout::{self, EntryV1};
 use super::super::types::Entry;
 
@@ -56,7 +58,7 @@ pub(super) fn encode(entry: &Entry, context: Context, into: &mut Vec<u8>) -> u32
     into.extend_from_slice(&context.synced.to_le_bytes());
     into.extend_from_slice(&context.truncations.to_le_bytes());
     into.extend_from_slice(&archive);
-    let crc = crc32c::crc32c(&into[start + 8..]);
+    let crc = crc32c(&into[start + 8..]);
     into[start + 4..start + 8].copy_from_slice(&crc.to_le_bytes());
     into.resize(start + (into.len() - start).next_multiple_of(ALIGN), 0);
     crc
@@ -72,7 +74,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Frame> {
         return None;
     }
     let end = HEAD_BYTES + archive_bytes;
-    if crc32c::crc32c(bytes.get(8..end)?) != word(4) {
+    if crc32c(bytes.get(8..end)?) != word(4) {
         return None;
     }
     let entry: EntryV1 = layout::read(&bytes[HEAD_BYTES..end]).ok()?;
@@ -91,7 +93,7 @@ pub(super) fn is_newer(bytes: &[u8], at: u64, chain: u32) -> bool {
     let Some(head) = rest.get(..HEAD_BYTES) else { return false };
     let word = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().expect("four bytes"));
     let end = HEAD_BYTES.saturating_add(word(8) as usize);
-    let whole = rest.get(8..end).is_some_and(|checked| crc32c::crc32c(checked) == word(4));
+    let whole = rest.get(8..end).is_some_and(|checked| crc32c(checked) == word(4));
     whole && head[..4] == *MAGIC && word(12) == chain && decode(rest).is_none()
 }
 
@@ -190,7 +192,7 @@ mod tests {
         let end = bytes.len();
         bytes[start + HEAD_BYTES..end].fill(0xff);
         let archive = u32::from_le_bytes(bytes[start + 8..start + 12].try_into().unwrap()) as usize;
-        let crc = crc32c::crc32c(&bytes[start + 8..start + HEAD_BYTES + archive]);
+        let crc = crc32c(&bytes[start + 8..start + HEAD_BYTES + archive]);
         bytes[start + 4..start + 8].copy_from_slice(&crc.to_le_bytes());
         assert_eq!(scan(&bytes, 5).len(), 1);
         assert!(is_newer(&bytes, at, chain));

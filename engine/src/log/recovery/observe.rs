@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use super::cases::{Flip, Missing, Rest};
 use crate::batch::{HEADER_BYTES, Header, MAGIC};
+use crate::crc::{crc32c, crc32c_append};
 use crate::env::{Env, File};
 use crate::ids::Offset;
 use crate::log::holes::Holes;
@@ -177,7 +178,7 @@ impl<E: Env> Suspect<'_, E> {
                 if read.is_empty() {
                     return Ok(checksums);
                 }
-                crc = crc32c::crc32c_append(crc, &read);
+                crc = crc32c_append(crc, &read);
                 at += read.len() as u64;
                 self.env.turn().await;
             }
@@ -243,17 +244,17 @@ mod tests {
     #[test]
     fn a_flipped_bit_is_told_by_the_checksums() {
         let bytes: Vec<u8> = (0..300u32).map(|i| (i * i + 7) as u8).collect();
-        let whole = crc32c::crc32c(&bytes);
+        let whole = crc32c(&bytes);
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            let behind = one_bit_of(whole ^ crc32c::crc32c(&flipped), 300).expect("one bit");
+            let behind = one_bit_of(whole ^ crc32c(&flipped), 300).expect("one bit");
             assert_eq!(299 - behind / 8, bit as u64 / 8, "bit {bit}");
         }
         for sector in 0..300 - 16 {
             let mut torn = bytes.clone();
             torn[sector..sector + 16].fill(0);
-            let behind = one_bit_of(whole ^ crc32c::crc32c(&torn), 300);
+            let behind = one_bit_of(whole ^ crc32c(&torn), 300);
             assert_eq!(behind, None, "16 bytes at {sector}");
         }
         assert_eq!(one_bit_of(0, 300), None);

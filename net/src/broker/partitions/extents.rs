@@ -10,6 +10,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
+use engine::crc::crc32c;
 use engine::env::{Env, File, Open};
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::log::Log;
@@ -33,7 +34,7 @@ fn encode(extent: Extent) -> Vec<u8> {
     slot.extend(extent.end.value().to_le_bytes());
     slot.extend(extent.sequence.to_le_bytes());
     slot.extend(extent.epoch.0.to_le_bytes());
-    slot.extend(crc32c::crc32c(&slot).to_le_bytes());
+    slot.extend(crc32c(&slot).to_le_bytes());
     slot.resize(SLOT_BYTES, 0);
     slot
 }
@@ -47,7 +48,7 @@ fn decode(slot: &[u8]) -> Option<Extent> {
         epoch: LeaderEpoch(i32::from_le_bytes(*epoch.first_chunk()?)),
         sequence: u64::from_le_bytes(*sequence),
     };
-    crc.starts_with(&crc32c::crc32c(body).to_le_bytes()).then_some(extent)
+    crc.starts_with(&crc32c(body).to_le_bytes()).then_some(extent)
 }
 
 fn position(id: TopicPartition) -> u64 {

@@ -9,6 +9,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use engine::crc::crc32c_append;
+
 use nix::sys::stat::{major, minor};
 
 const FILE_SYSTEMS: [&str; 3] = ["ext4", "xfs", "f2fs"];
@@ -20,7 +22,7 @@ pub(super) fn digest<'p>(dirs: impl Iterator<Item = &'p Path>) -> u32 {
     devices.sort_unstable();
     devices.dedup();
     let words = devices.into_iter().flat_map(|device| [device, superblock(device).unwrap_or(0)]);
-    words.fold(0, |crc, word| crc32c::crc32c_append(crc, &word.to_le_bytes()))
+    words.fold(0, |crc, word| crc32c_append(crc, &word.to_le_bytes()))
 }
 
 fn superblock(device: u64) -> Option<u64> {

@@ -3,6 +3,8 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
+
+use engine::crc::crc32c;
 use std::time::UNIX_EPOCH;
 
 /// The lines before the checksum, if the file is intact.
@@ -10,7 +12,7 @@ pub(super) fn body_of(bytes: &[u8]) -> Result<&str, &'static str> {
     let text = std::str::from_utf8(bytes).map_err(|_| "it is not text")?;
     let (body, checksum) = text.rsplit_once("crc32c=").ok_or("it has no checksum")?;
     let checksum = u32::from_str_radix(checksum.trim(), 16).map_err(|_| "invalid checksum")?;
-    match crc32c::crc32c(body.as_bytes()) == checksum {
+    match crc32c(body.as_bytes()) == checksum {
         true => Ok(body),
         false => Err("its checksum does not match"),
     }
@@ -35,7 +37,7 @@ pub(super) fn replace(
     }
     let mut file = File::create(&new)?;
     let body = body(created(&new));
-    writeln!(file, "{body}crc32c={:08x}", crc32c::crc32c(body.as_bytes()))?;
+    writeln!(file, "{body}crc32c={:08x}", crc32c(body.as_bytes()))?;
     file.sync_all()?;
     fs::rename(&new, dir.join(name))?;
     File::open(dir)?.sync_all()
