@@ -12,6 +12,10 @@ use x509_cert::time::Validity;
 const KEY_USAGE: Oid = Oid::new_unwrap("2.5.29.15");
 const SUBJECT_ALT_NAME: Oid = Oid::new_unwrap("2.5.29.17");
 const BASIC_CONSTRAINTS: Oid = Oid::new_unwrap("2.5.29.19");
+const NAME_CONSTRAINTS: Oid = Oid::new_unwrap("2.5.29.30");
+/// The tags of a GeneralName that is a dNSName, and an iPAddress.
+const DNS_NAME: u8 = 2;
+const IP_ADDRESS: u8 = 7;
 /// RSA, in its current and in its older form; ECDSA; DSA.
 const SHA1_SIGNATURES: [&str; 4] =
     ["1.2.840.113549.1.1.5", "1.3.14.3.2.29", "1.2.840.10045.4.1", "1.2.840.10040.4.3"];
@@ -77,6 +81,8 @@ pub struct Certificate {
     pub(crate) is_ca: bool,
     /// Whether its subjectAltName has a DNS name. Without one, the CN names the host.
     pub(crate) has_dns_name: bool,
+    /// Whether it constrains names other than DNS names and IP addresses.
+    pub(crate) has_opaque_constraint: bool,
     pub(crate) is_p521: bool,
     /// Its SubjectPublicKeyInfo, in DER.
     pub(crate) public_key: Vec<u8>,
@@ -89,8 +95,6 @@ impl Certificate {
 
     fn decode(der: &[u8]) -> der::Result<Certificate> {
         const KEY_CERT_SIGN: usize = 5;
-        /// The tag of a GeneralName that is a dNSName.
-        const DNS_NAME: u8 = 2;
         let Signed { body, algorithm, .. } = Signed::from_der(der)?;
         let extension = |id: Oid| {
             let found = body.extensions.iter().flatten().find(|it| it.id.value() == id.as_bytes());
@@ -122,6 +126,9 @@ impl Certificate {
             is_v1,
             is_ca,
             has_dns_name,
+            has_opaque_constraint: elements(NAME_CONSTRAINTS)
+                .and_then(|lists| constrained_tags(&lists))
+                .is_ok_and(|tags| tags.iter().any(|tag| ![DNS_NAME, IP_ADDRESS].contains(tag))),
             is_p521: body.public_key.algorithm.to_der()?.ends_with(&alg_id::ECDSA_P521),
             public_key: body.public_key.to_der()?,
         })
@@ -131,6 +138,19 @@ impl Certificate {
     pub fn is_valid_at(&self, seconds: i64) -> bool {
         (self.not_before..=self.not_after).contains(&seconds)
     }
+}
+
+/// The kinds of GeneralName in the permitted and excluded subtrees.
+fn constrained_tags(lists: &[AnyRef<'_>]) -> der::Result<Vec<u8>> {
+    let mut tags = Vec::new();
+    for list in lists {
+        let mut subtrees = SliceReader::new(list.value())?;
+        while !subtrees.is_finished() {
+            let subtree: Vec<AnyRef<'_>> = subtrees.decode()?;
+            tags.extend(subtree.first().map(|base| base.tag().number().value()));
+        }
+    }
+    Ok(tags)
 }
 
 fn name(sets: &[AnyRef<'_>]) -> der::Result<String> {

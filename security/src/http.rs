@@ -171,7 +171,7 @@ impl<In: Transport> Connector<In> for TlsConnector {
         let below: Box<dyn Transport> = Box::new(below);
         let mut socket = TransportAdapter::new(below, details.current_time.clone());
         socket.set_timeout(details.timeout);
-        session.complete_io(&mut socket)?;
+        session.complete_io(&mut socket).map_err(crate::tls_error::described)?;
         let config = details.config;
         let buffers = LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size());
         Ok(Some(Either::B(TlsTransport { buffers, stream: StreamOwned::new(session, socket) })))

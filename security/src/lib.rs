@@ -10,7 +10,7 @@
 //! Files are read at the start and by the thread of [`Security::watch`]. Only a keytab and a client's token
 //! are read for a login. Properties that arrive over the wire pass an [`allowlist::Allowlist`] first.
 //! The cryptography is that of rustls and ring. Two libraries of the system are loaded on demand: OpenSSL's
-//! for the certificates that rustls refuses, and MIT's for Kerberos.
+//! for the certificates that rustls does not support, and MIT's for Kerberos.
 
 use std::fmt;
 
@@ -38,6 +38,7 @@ pub mod scram;
 pub mod settings;
 mod system_library;
 pub mod tls;
+pub mod tls_error;
 pub mod token;
 mod verifier;
 

@@ -7,7 +7,7 @@ use std::ffi::{CStr, c_char, c_int, c_long, c_uint, c_ulong, c_void};
 use std::ptr::{null, null_mut};
 use std::sync::LazyLock;
 
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, IpAddr, ServerName};
 
 use crate::system_library::functions;
 
@@ -32,6 +32,7 @@ functions! {
         fn d2i_AutoPrivateKey(*mut Pointer, *mut *const u8, c_long) -> Pointer;
         fn X509_free(Pointer);
         fn X509_check_host(Pointer, *const u8, usize, c_uint, *mut *mut c_char) -> c_int;
+        fn X509_check_ip(Pointer, *const u8, usize, c_uint) -> c_int;
         fn X509_check_private_key(Pointer, Pointer) -> c_int;
         fn X509_STORE_new() -> Pointer;
         fn X509_STORE_add_cert(Pointer, Pointer) -> c_int;
@@ -62,8 +63,8 @@ fn library() -> Result<&'static Functions, String> {
         let loaded = Functions::load(&["libcrypto.so.3", "libcrypto.so.4", "libcrypto.so.1.1"]);
         let library = loaded.map_err(|why| {
             let why = format!(
-                "certificates of version 1, with P-521, with CA:TRUE or with the host only in the \
-                 CN need OpenSSL, but {why}; install libssl3 or openssl-libs"
+                "certificates that rustls does not support need OpenSSL, but {why}; \
+                 install libssl3 or openssl-libs"
             );
             tracing::warn!("{why}");
             why
@@ -180,15 +181,23 @@ impl Authorities {
     }
 }
 
-/// Whether a certificate names the host: in its subjectAltName, or without a DNS name there in its CN.
-pub fn names_host(certificate: &[u8], host: &str) -> Result<bool, String> {
+/// Whether a certificate names the host in its subjectAltName. Without a DNS name there, its CN counts as one.
+pub fn names_host(certificate: &[u8], host: &ServerName<'_>) -> Result<bool, String> {
     let library = library()?;
     let certificate = Owned::certificate(library, certificate)?;
-    // SAFETY: the name has this length. It is not empty, so OpenSSL looks for no terminator.
-    Ok(!host.is_empty()
-        && unsafe {
-            (library.X509_check_host)(certificate.0, host.as_ptr(), host.len(), 0, null_mut()) == 1
-        })
+    // SAFETY: the address has this length.
+    let has_ip = |ip: &[u8]| unsafe { (library.X509_check_ip)(certificate.0, ip.as_ptr(), ip.len(), 0) };
+    let found = match host {
+        ServerName::IpAddress(IpAddr::V4(ip)) => has_ip(ip.as_ref()),
+        ServerName::IpAddress(IpAddr::V6(ip)) => has_ip(ip.as_ref()),
+        ServerName::DnsName(name) => {
+            let name = name.as_ref();
+            // SAFETY: the name has this length. It is never empty, so OpenSSL looks for no terminator.
+            unsafe { (library.X509_check_host)(certificate.0, name.as_ptr(), name.len(), 0, null_mut()) }
+        }
+        _ => 0,
+    };
+    Ok(found == 1)
 }
 
 /// Whether a signature is good. `public_key` is a SubjectPublicKeyInfo; `hash` is a name like `SHA512`.

@@ -4,8 +4,8 @@
 //! others. rustls alone would let each certificate of the store do that, so a client whose own certificate
 //! is there could sign one for a super user.
 //!
-//! One library verifies each chain. That is rustls, except for three kinds of certificate that it refuses
-//! on principle, which go to [`libcrypto`]: version 1, `CA:TRUE`, and a host name only in the CN.
+//! rustls verifies a chain, and what it finds invalid stays refused. What it does not support goes to [`libcrypto`]:
+//! version 1, `CA:TRUE`, a host name only in the CN, and the errors of [`is_unsupported`].
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -24,6 +24,7 @@ use rustls::{
 use crate::certificate::Certificate;
 use crate::libcrypto::{self, Purpose};
 use crate::sasl::quoted;
+use crate::tls_error::is_unsupported;
 
 /// Most certificates that a peer may send behind its own, as in Java (`jdk.tls.maxCertificateChainLength`).
 const CHAIN_MAX: usize = 9;
@@ -96,14 +97,24 @@ impl Trusted {
             return Ok(());
         }
         check_length(chain)?;
-        let verified = if own.is_v1 || own.is_ca || peer.is_named_by_cn {
+        let by_libcrypto = || {
             let store =
                 self.of_libcrypto.get_or_init(|| libcrypto::Authorities::new(&self.signers));
             let store = store.as_ref().map_err(String::clone);
             let verified = store.and_then(|store| store.verify(der, chain, peer.purpose));
             verified.map_err(|why| refuse(own, &format!("is refused: {why}")))
+        };
+        let verified = if own.is_v1 || own.is_ca || peer.is_named_by_cn {
+            by_libcrypto()
         } else {
-            by_rustls()
+            by_rustls().or_else(|error| match &error {
+                _ if !is_unsupported(&error, || self.has_opaque_constraint(peer)) => Err(error),
+                // Most such peers are strangers, and get the alert that says so.
+                Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
+                    by_libcrypto().or(Err(error))
+                }
+                _ => by_libcrypto(),
+            })
         };
         verified.map_err(|error| {
             let issuers = chain.iter().filter(|der| !self.all.contains(der)).flat_map(parse);
@@ -111,6 +122,14 @@ impl Trusted {
             let why = "is signed with SHA-1, which is refused; have it signed with SHA-256";
             weak.map_or(error, |weak| refuse(&weak, why))
         })
+    }
+
+    /// Whether one of the peer's issuers has a name constraint that rustls cannot evaluate.
+    fn has_opaque_constraint(&self, peer: &Presented<'_>) -> bool {
+        let chain = Vec::from_iter(peer.chain.iter().flat_map(parse));
+        let issuers = BTreeSet::from_iter(chain.iter().chain([&peer.own]).map(|it| &it.issuer));
+        let mut all = self.signers.iter().flat_map(parse).chain(chain.iter().cloned());
+        all.any(|it| it.has_opaque_constraint && issuers.contains(&it.subject))
     }
 
     /// `crypto::verify_tls12_signature` for a bare key; rustls has that only for TLS 1.3.
@@ -169,6 +188,19 @@ pub(crate) struct Servers {
     pub checks_host: bool,
 }
 
+fn check_host(peer: &Presented<'_>, host: &ServerName<'_>) -> Result<(), Error> {
+    let name = host.to_str();
+    if peer.own.is_v1 && !peer.is_named_by_cn {
+        return Err(refuse(&peer.own, &format!("has no subjectAltName for {name}")));
+    }
+    match ParsedCertificate::try_from(peer.der) {
+        Ok(parsed) if !peer.is_named_by_cn => verify_server_name(&parsed, host),
+        Err(error) if !peer.is_named_by_cn && !is_unsupported(&error, || false) => Err(error),
+        _ if libcrypto::names_host(peer.der, host).map_err(Error::General)? => Ok(()),
+        _ => Err(refuse(&peer.own, &format!("does not name the host {name}"))),
+    }
+}
+
 impl ServerCertVerifier for Servers {
     fn verify_server_cert(
         &self,
@@ -194,15 +226,8 @@ impl ServerCertVerifier for Servers {
                 algorithms.all,
             )
         })?;
-        let name = host.to_str();
-        if is_named_by_cn {
-            if !libcrypto::names_host(der, &name).map_err(Error::General)? {
-                return Err(refuse(&peer.own, &format!("does not name the host {name}")));
-            }
-        } else if self.checks_host && peer.own.is_v1 {
-            return Err(refuse(&peer.own, &format!("has no subjectAltName for {name}")));
-        } else if self.checks_host {
-            verify_server_name(&ParsedCertificate::try_from(der)?, host)?;
+        if self.checks_host {
+            check_host(&peer, host)?;
         }
         Ok(ServerCertVerified::assertion())
     }

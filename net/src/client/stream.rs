@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use security::rustls::Connection;
+use security::tls_error::{describe, described};
 
 /// The TLS session of both halves. Neither half holds the lock while it waits for the socket.
 type Session = Option<Arc<Mutex<Connection>>>;
@@ -12,7 +13,7 @@ type Session = Option<Arc<Mutex<Connection>>>;
 /// Runs the TLS handshake, if any, and returns the two halves.
 pub fn open(mut socket: TcpStream, mut tls: Option<Connection>) -> io::Result<(Writing, Reading)> {
     while let Some(tls) = tls.as_mut().filter(|tls| tls.is_handshaking()) {
-        tls.complete_io(&mut socket)?;
+        tls.complete_io(&mut socket).map_err(described)?;
     }
     let tls = tls.map(|tls| Arc::new(Mutex::new(tls)));
     let room = if tls.is_some() { super::BUFFER_BYTES } else { 0 };
@@ -68,7 +69,7 @@ impl Read for Reading {
             }
             let mut tls = lock(tls)?;
             tls.read_tls(&mut self.buffered)?;
-            tls.process_new_packets().map_err(io::Error::other)?;
+            tls.process_new_packets().map_err(|it| io::Error::other(describe(&it)))?;
         }
     }
 }

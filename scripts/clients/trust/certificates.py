@@ -93,3 +93,55 @@ def trial_usual_servers() -> Iterator[str]:
         assert works != bool(refusal) and refusal in output, (name, output)
     yield "a CN names the host unless the subjectAltName has a DNS name, and never an IP address"
     node.kill()
+
+
+def company_certificates() -> dict[str, tuple[Path, bool]]:
+    """Certificates for localhost under the usual authority, each with whether it is valid."""
+    authority, policy = "basicConstraints=critical,CA:TRUE\n", "certificatePolicies=critical,2.999.1\n"
+    both = NAMED + ",IP:127.0.0.1"
+    issue("by-name", authority + "nameConstraints=critical,permitted;dirName:own\n[own]\nCN=localhost", cn="by-name")
+    issue("by-dns", authority + "nameConstraints=critical,permitted;DNS:example.com", cn="by-dns")
+    issue("by-rsa", authority, key="rsa:2048", cn="by-rsa")
+    issue("by-ed448", authority, key="ed448", cn="by-ed448")
+    # The same key and name as the trusted one, but the name is a PrintableString.
+    (WORK / "printable.cnf").write_text("[req]\nstring_mask=nombstr\ndistinguished_name=dn\n[dn]\n")
+    (WORK / "earlier.key").write_text((WORK / "ca.key").read_text())
+    openssl("req -x509 -config printable.cnf -key earlier.key -subj /CN=ca -addext basicConstraints=CA:TRUE -out earlier.crt")
+    certificate("stranger", "/CN=stranger", by=None)
+    long_salt = "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:max"
+    return {
+        "NAME_INSIDE": (issue("name-inside", both, by="by-name"), True),
+        "POLICY": (issue("policy", policy + both), True),
+        "RENEWED": (issue("renewed", both, by="earlier"), True),
+        "SALT": (issue("salt", both, by="by-rsa", options=long_salt), True),
+        "ED448": (issue("under-ed448", both, by="by-ed448"), True),
+        "NAME_OUTSIDE": (issue("name-outside", both, by="by-name", cn="other"), False),
+        "DNS_OUTSIDE": (issue("dns-outside", both, by="by-dns"), False),
+        "POLICY_EXPIRED": (issue("policy-expired", policy + both, options="-days -1"), False),
+        "POLICY_STRANGER": (issue("policy-stranger", policy + both, by="stranger"), False),
+        "UNKNOWN_CRITICAL": (issue("unknown-critical", "2.999.2=critical,ASN1:NULL\n" + both), False),
+        "STRANGER": (issue("under-stranger", both, by="stranger"), False),
+    }
+
+
+def trial_company_certificates() -> Iterator[str]:
+    peers = company_certificates()
+    elsewhere = issue("policy-elsewhere", "certificatePolicies=critical,2.999.1\nsubjectAltName=DNS:other,IP:127.0.0.9")
+    servers = peers | {"ELSEWHERE": (elsewhere, False)}
+    settings = {f"listener.name.{name.lower()}.ssl.keystore.location": identity for name, (identity, _) in servers.items()}
+    settings |= {"shards": 1, "listener.name.client.ssl.client.auth": "required"}
+    node = Node("company", dict.fromkeys(["CLIENT", *servers], "SSL"), settings).start().ready()
+    for name, (identity, is_valid) in peers.items():
+        got = outcome(lambda context: node.connect(context=context).produce("t"), tls(identity))
+        equal((name, got), (name, TOPIC_DENIED if is_valid else CLOSED))
+    wait_for("the reason in the log", lambda: "name constraints exclude it" in node.log.read_text())
+    assert "Other(" not in node.log.read_text()
+    yield "clients: what rustls does not support is verified by OpenSSL"
+
+    for name, (_, is_valid) in servers.items():
+        for host in ("localhost", "127.0.0.1") if name in ("POLICY", "ELSEWHERE") else ("localhost",):
+            options = ("topic", "list", "--request-timeout", "20s" if is_valid else "1s")
+            works, output = command_line(f"{host}:{node.ports[name]}", TRUSTSTORE | {"security.protocol": "SSL"}, *options)
+            assert works == is_valid and (works or "certificate" in output) and "Other" not in output, (name, host, output)
+    yield "servers likewise, by name and by address"
+    node.kill()

@@ -108,7 +108,7 @@ def trial_provider() -> Iterator[str]:
     assert "can be read" in (report := node.command("check", "security")) and tunnels, report
     tunnels.clear()
     for more, wanted in [
-        ({"SSL_CERT_FILE": str(WORK / "node.crt")}, "UnknownIssuer"),
+        ({"SSL_CERT_FILE": str(WORK / "node.crt")}, "no authority of the trust store vouches for it"),
         ({"RINGBOLT_SASL_OAUTHBEARER_JWKS_ENDPOINT_URL": f"{url}/downgrade"}, "https only"),
     ]:
         node.environment = trust | {"ALL_PROXY": f"http://{HOST}:{proxy}"} | more
