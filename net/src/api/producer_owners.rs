@@ -9,8 +9,10 @@
 //! It fits another principal for one id in a million.
 //!
 //! ```text
-//! bit 62: set · bits 42 to 61: the tag · bits 0 to 41: the number from the controller's block
+//! bit 62: set · bits 42 to 61: the tag · bits 0 to 41: the number from the controller's block, plus the cluster's base
 //! ```
+//!
+//! Each cluster has another base. So a producer that keeps running through a failover does not meet its id in the standby.
 //!
 //! A transactional id keeps its producer id when another principal takes it over. Its coordinator confirms that.
 
@@ -36,13 +38,27 @@ const NUMBER: i64 = (1 << 42) - 1;
 /// Most confirmations that a shard remembers. Then it forgets all, and asks again.
 const CONFIRMED_MAX: usize = 10_000;
 
-/// The id for a principal. Logs and clients keep ids, so the hash must never change: FNV-1a, with the finalizer of MurmurHash3.
-fn tagged(number: i64, principal: &str) -> ProducerId {
+/// Most numbers of one cluster that get a tag.
+const NUMBERS_MAX: i64 = 1 << 40;
+/// The lowest base. Releases without one gave out the numbers below.
+const BASE_MIN: i64 = 1 << 32;
+
+/// Logs and clients keep ids, so this must never change: FNV-1a, with the finalizer of MurmurHash3.
+fn hash(text: &str, number: i64) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    let hash = principal.bytes().fold(0xcbf2_9ce4_8422_2325, step) ^ number.cast_unsigned();
+    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325, step) ^ number.cast_unsigned();
     let hash = (hash ^ hash >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
-    let hash = (hash ^ hash >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
-    ProducerId(TAGGED | (hash >> 2).cast_signed() & !NUMBER | number)
+    (hash ^ hash >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53)
+}
+
+/// The id for a principal.
+fn tagged(number: i64, principal: &str) -> ProducerId {
+    ProducerId(TAGGED | (hash(principal, number) >> 2).cast_signed() & !NUMBER | number)
+}
+
+/// The first number of a cluster's tagged ids.
+fn base(cluster: &str) -> i64 {
+    BASE_MIN + (hash(cluster, 0) >> 1).cast_signed() % (NUMBER - NUMBERS_MAX - BASE_MIN)
 }
 
 impl RequestContext<'_> {
@@ -55,9 +71,16 @@ impl RequestContext<'_> {
     ///
     /// An id without an owner gets 20 random bits, and fits a number of JavaScript. So no client can write under the
     /// ids that come next.
-    pub(super) fn producer_id(&self, ProducerId(number): ProducerId, random: u64) -> ProducerId {
+    pub(super) fn producer_id(
+        &self,
+        ProducerId(number): ProducerId,
+        cluster: &str,
+        random: u64,
+    ) -> ProducerId {
         match number {
-            ..=NUMBER if self.has_producer_owners() => tagged(number, &self.principal.name),
+            ..NUMBERS_MAX if self.has_producer_owners() => {
+                tagged(base(cluster) + number, &self.principal.name)
+            }
             ..=0xffff_ffff => ProducerId(1 << 52 | (random >> 44 << 32).cast_signed() | number),
             _ => ProducerId(number),
         }
@@ -124,6 +147,14 @@ mod tests {
         assert_eq!(tagged(NUMBER, "User:alice").0 & NUMBER, NUMBER);
         let fits = (0..1 << 22).filter(|&it| tagged(it, "User:app1") == tagged(it, "User:app2"));
         assert!(fits.count() < 16, "4 are expected");
+    }
+
+    #[test]
+    fn clusters_give_out_numbers_far_from_each_other() {
+        let mut bases = Vec::from_iter((0..100).map(|number| base(&format!("cluster-{number}"))));
+        bases.sort_unstable();
+        assert!(bases[0] >= BASE_MIN && bases[99] + NUMBERS_MAX <= NUMBER);
+        assert!(bases.windows(2).all(|pair| pair[1] - pair[0] > 1 << 20), "{bases:?}");
     }
 
     #[test]

@@ -69,7 +69,8 @@ impl ProducerIds {
 /// An unused id; `None` if the controller gives none now.
 async fn next_id<E: NetEnv>(shard: &Shard<E>, context: RequestContext<'_>) -> Option<ProducerId> {
     let ids = shard.state::<ProducerIds>();
-    let take = || ids.take().map(|id| context.producer_id(id, shard.env().random()));
+    let cluster = shard.image().cluster().id().map(|it| it.as_str().to_owned()).unwrap_or_default();
+    let take = || ids.take().map(|id| context.producer_id(id, &cluster, shard.env().random()));
     for _ in 0..BLOCKS_AWAITED_MAX {
         if let Some(id) = take() {
             return Some(id);
