@@ -2,7 +2,7 @@
 //!
 //! One broker acts on them for each link. [`crate::cluster::links`] is the metadata, and [`replication::mirror`] copies the records.
 //!
-//! * **OffsetsNeverAhead**: a copied offset is at most the high watermark here, and copying ends when a group has had members.
+//! * **OffsetsNeverAhead**: a copied offset is at most the high watermark here, and a group with members here takes none.
 //! * **OneWriter**: a promotion waits until the mirror has all of the source, and refuses while the source grows.
 
 use std::time::Duration;
@@ -11,11 +11,14 @@ use engine::mutants::armed;
 use engine::time::Instant;
 use regex::{Regex, RegexBuilder};
 
+pub mod groups;
 mod mutant;
+mod note;
 
-pub use mutant::Mutant;
+pub use mutant::{GroupMutant, Mutant};
+pub use note::Note;
 
-/// The member id under which a link commits offsets. The group refuses it once it has had members.
+/// The member id under which a link commits offsets. The group refuses it while it has members.
 pub const COPIER: &str = "ringbolt-link";
 
 /// How long the source's ends have to stand still before a promotion.
@@ -115,6 +118,11 @@ impl Promotion {
     /// A promotion that has not looked at the source yet.
     pub fn new(mutant: Option<Mutant>) -> Promotion {
         Promotion { last: None, mutant }
+    }
+
+    /// The sum of the source's ends at the last look.
+    pub fn source_sum(&self) -> i64 {
+        self.last.iter().flat_map(|(ends, _)| ends).map(|it| it.source).sum()
     }
 
     /// Takes the ends of all partitions that the source has.

@@ -37,6 +37,7 @@ pub use fetch::{DECODED_BYTES_MAX, FetchOptions, Fetched, Record};
 pub use groups::{Group, GroupListing, Member};
 pub use health::{Finding, ReachedLimit, Severity, Snapshot, USED_PERCENT_MAX, health};
 pub use lifecycle::NewTopic;
+pub(crate) use links::{FAILED, NOT_COMPARED};
 pub use links::{GroupStatus, LinkStatus, MirrorPartition, MirrorStatus};
 pub use offsets::{Lag, OffsetSpec, Reset, ResetTo};
 pub use produce::Producer;

@@ -5,7 +5,7 @@
 //! names the version that it has watched. [`net::mirror`] copies the records, and [`coordinator::link`] has the rules.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -17,9 +17,10 @@ use net::process::Node;
 use security::Connector;
 use security::allowlist::{Allowlist, Unlisted};
 
-use crate::admin::{Admin, Error, Result, Target};
+use crate::admin::{Admin, Error, NOT_COMPARED, Result, Target};
 
 mod acls;
+mod ends;
 mod groups;
 mod promote;
 pub mod topics;
@@ -73,6 +74,12 @@ fn spawn(work: impl FnOnce() + Send + 'static) -> Option<JoinHandle<()>> {
     thread.inspect_err(|error| tracing::error!(%error, "a link's thread cannot start")).ok()
 }
 
+/// The time for the decisions of [`coordinator::link`].
+fn now() -> engine::time::Instant {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    engine::time::Instant::ZERO.after(ORIGIN.elapsed())
+}
+
 fn is_first(node: &Node, image: &Image) -> bool {
     let live = image.brokers().filter(|broker| !broker.fenced && broker.stopping.is_none());
     live.map(|broker| broker.id).min() == Some(node.config.node_id)
@@ -95,7 +102,7 @@ fn serve(node: &Node, name: &str, allowlist: &Allowlist) {
                 node.metrics.links.reports().remove(name);
             }
         }
-        let is_due = Instant::now() >= due;
+        let is_due = node.metrics.links.begin_round(name, Instant::now() >= due);
         if is_due {
             due = Instant::now() + Duration::from_millis(link.sync_ms.unsigned_abs().into());
         }
@@ -105,13 +112,18 @@ fn serve(node: &Node, name: &str, allowlist: &Allowlist) {
             let opened =
                 session.take().map_or_else(|| Session::open(node, name, link, allowlist), Ok);
             let stepped = opened.and_then(|mut it| it.step(is_due, &mut memory).map(|()| it));
-            session =
-                stepped.inspect_err(|error| memory.report.problems = vec![error.to_string()]).ok();
+            session = stepped.inspect_err(|error| memory.on_failure(error)).ok();
         }
         let before = node.metrics.links.reports().insert(name.into(), memory.report.clone());
-        let known = before.map(|report| report.problems).unwrap_or_default();
-        for problem in memory.report.problems.iter().filter(|it| !known.contains(it)) {
+        node.metrics.links.end_round(name);
+        let known = before.unwrap_or_default();
+        for problem in memory.report.problems.iter().filter(|it| !known.problems.contains(it)) {
             tracing::warn!(link = name, "{problem}");
+        }
+        for (topic, why) in
+            memory.report.blocked.iter().filter(|it| !known.blocked.contains_key(it.0))
+        {
+            tracing::warn!(link = name, topic, "{why}");
         }
         let mut limit = due.saturating_duration_since(Instant::now());
         if !memory.report.promoting.is_empty() {
@@ -127,9 +139,25 @@ fn serve(node: &Node, name: &str, allowlist: &Allowlist) {
 #[derive(Default)]
 struct Memory {
     report: Report,
-    offsets: groups::Copied,
+    groups: groups::Trackers,
+    goals: ends::Goals,
+    /// The last findings about promoted topics.
+    written_later: BTreeMap<String, String>,
     acls: acls::Copied,
     promotions: promote::Promotions,
+}
+
+impl Memory {
+    /// A whole round has failed.
+    fn on_failure(&mut self, error: &Error) {
+        self.report.problems = vec![error.to_string()];
+        self.forget_states();
+    }
+
+    /// The groups could not be compared, so their earlier states say nothing.
+    fn forget_states(&mut self) {
+        self.report.groups.values_mut().for_each(|it| *it = groups::failed(NOT_COMPARED));
+    }
 }
 
 /// Clients of both clusters. An error that concerns the whole link ends it.
@@ -177,17 +205,30 @@ impl<'a> Session<'a> {
         let found = self.look()?;
         let mut problems = Vec::new();
         let mut note = |what: &str, error: Error| problems.push(format!("{what}: {error}"));
+        match self.written_after_promotion(&found) {
+            Ok(findings) => memory.written_later = findings,
+            Err(error) => note("promoted topics", error),
+        }
         match self.copy_topics(found.values()) {
             Ok(blocked) => memory.report.blocked = blocked,
             Err(error) => note("topics", error),
         }
-        let copying = self.copying(&found);
-        match self.copy_offsets(&copying, false, &mut memory.offsets) {
-            Ok(groups) => memory.report.groups = groups,
-            Err(error) => note("group offsets", error),
+        memory.report.blocked.extend(self.gone(&found).chain(memory.written_later.clone()));
+        self.end_first_copies(&found, &mut memory.goals)
+            .unwrap_or_else(|error| note("topics", error));
+        let scope = self.scope(&found, &memory.report.blocked);
+        match self.copy_offsets(&scope, false, &mut memory.groups) {
+            Ok(groups) => {
+                memory.report.groups =
+                    groups.into_iter().map(|(name, it)| (name, it.report)).collect();
+            }
+            Err(error) => {
+                memory.forget_states();
+                note("group offsets", error);
+            }
         }
         // After the last promotion, the source may be taken apart.
-        if self.link.acls && !copying.is_empty() {
+        if self.link.acls && scope.values().any(Option::is_none) {
             self.copy_acls(&mut memory.acls).unwrap_or_else(|error| note("ACLs", error));
         }
         self.store_synced().unwrap_or_else(|error| note("compacted topics", error));

@@ -8,7 +8,8 @@
 //! The position is the end of the local log, so a new leader needs no other state. Invariants:
 //! * **SameBytes**: a copied batch equals the one that the source served, with its offsets and leader epoch.
 //! * **EpochAbove**: the partition's epoch is of a later [generation](LeaderEpoch::generation) than every copied one.
-//! * **NoSilentFork**: a source that lacks copied records, or has deleted the next ones, fails the mirror.
+//! * **NoSilentFork**: a source that lacks copied records, or has deleted the next ones after the first copy, fails
+//!   the mirror.
 //! * **StartFollows**: the log start follows the source's.
 //! * **NoStaleKeys**: a compacted mirror fails if it may have missed a tombstone or a marker.
 
@@ -128,6 +129,7 @@ pub struct Copier {
     source_epoch: LeaderEpoch,
     phase: Phase,
     rules: Rules,
+    is_first_copy: bool,
     /// See [`Copier::synced`].
     synced: Timestamp,
     /// An end of the source that is not committed here yet, and its time.
@@ -148,6 +150,7 @@ impl Copier {
             source_epoch: LeaderEpoch(-1),
             phase: Phase::Unchecked,
             rules: Rules::default(),
+            is_first_copy: false,
             synced: Timestamp(0),
             target: None,
             mutant,
@@ -162,6 +165,12 @@ impl Copier {
     pub fn configure(&mut self, rules: Rules, synced: Timestamp) {
         self.rules = rules;
         self.synced = self.synced.max(synced);
+    }
+
+    /// Sets whether the mirror has yet to catch up for the first time. Until then it begins anew if the source's retention
+    /// overtakes it, as if the link had been created later.
+    pub fn set_first_copy(&mut self, is_first_copy: bool) {
+        self.is_first_copy = is_first_copy;
     }
 
     /// All records that the source had at this time are committed here.
@@ -223,7 +232,8 @@ impl Copier {
         if start <= view.end {
             return Err(Failure::Truncated(view.end));
         }
-        if !is_new(view) && !self.rules.accepts_gaps && !self.has(Mutant::MirrorJumpsGap) {
+        let may_skip = is_new(view) || self.is_first_copy || self.rules.accepts_gaps;
+        if !may_skip && !self.has(Mutant::MirrorJumpsGap) {
             return Err(Failure::Gap(view.end, Offset::new(start.value() - 1)));
         }
         self.phase = Phase::Beginning(start);

@@ -7,7 +7,7 @@
 //!                └───────┘
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use engine::ids::TopicId;
@@ -15,6 +15,7 @@ use engine::ids::TopicId;
 use super::access::Hidden;
 use super::acl::coded;
 use super::map::SharedMap;
+use crate::link::Note;
 
 /// A link: the way to a source cluster, and the choice of its topics and groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,7 +77,8 @@ impl MirrorState {
     }
 }
 
-/// A topic that is a mirror, or was one. The entry goes with its topic or its link.
+/// A topic that is a mirror, or was one. The entry goes with its link, or with its topic unless that was
+/// writable ([`Note::Deleted`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mirror {
     /// The link's name.
@@ -85,14 +87,22 @@ pub struct Mirror {
     pub source: TopicId,
     /// Its state.
     pub state: MirrorState,
-    /// Why it is in that state; may be empty.
+    /// Why it is in that state, or a [`Note`]; may be empty.
     pub reason: String,
-    /// Rises with each change of state, so that a late report of an earlier one has no effect.
+    /// Rises with each change of state, so that a late report of an earlier one has no effect, and at the end of the
+    /// first copy.
     pub version: i32,
     /// As [`Link::accepts_gaps`], for this topic.
     pub accepts_gaps: bool,
     /// All records that the source had at this time are committed here, in ms since 1970. Kept up for compacted topics.
     pub synced_ms: i64,
+}
+
+impl Mirror {
+    /// Whether it has neither caught up yet, nor been in another state. No consumer relies on it so far.
+    pub fn is_in_first_copy(&self) -> bool {
+        self.version == 0
+    }
 }
 
 /// One change of [`Links`].
@@ -150,6 +160,15 @@ impl Links {
         link: &'a str,
     ) -> impl Iterator<Item = (TopicId, &'a Arc<Mirror>)> {
         self.mirrors.iter().filter(move |(_, it)| it.link == link).map(|(id, it)| (*id, it))
+    }
+
+    /// The topics that were deleted here after this link had made them writable: their names, and their ids at the source.
+    pub fn deleted_of<'a>(&'a self, link: &'a str) -> BTreeSet<(&'a str, TopicId)> {
+        let deleted = self.mirrors_of(link).filter_map(|(_, mirror)| match Note::of(mirror)? {
+            Note::Deleted(name) => Some((name, mirror.source)),
+            _ => None,
+        });
+        deleted.collect()
     }
 
     /// The records that rebuild it.

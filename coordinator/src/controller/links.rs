@@ -17,7 +17,7 @@ use super::{
 use crate::cluster::features::LINK_VERSION;
 use crate::cluster::links::{Link, LinkRecord, Mirror, MirrorState};
 use crate::cluster::{Cluster, Partition, Topic};
-use crate::link::Pattern;
+use crate::link::{Note, Pattern};
 use crate::machine::Observed;
 use crate::records::Record;
 
@@ -168,6 +168,13 @@ fn record_of(topic: TopicId, mirror: Mirror) -> Record {
     Record::LinkChanged(LinkRecord::Mirror { topic, mirror: Arc::new(mirror) })
 }
 
+/// The record that follows a topic's deletion, if its link must not bring it back.
+pub(super) fn after_deletion(cluster: &Cluster, topic: &Topic) -> Option<Record> {
+    let mirror = cluster.links().mirror(topic.id).filter(|it| it.state.is_writable())?;
+    let reason = Note::Deleted(&topic.name).to_string();
+    Some(record_of(topic.id, Mirror { reason, ..Mirror::clone(mirror) }))
+}
+
 fn check_new(cluster: &Cluster, name: &str, link: &Link) -> Result<(), Refusal> {
     if check_topic_name(name).is_err() {
         return Err(invalid("A link's name has up to 249 letters, digits, '.', '_' and '-'."));
@@ -213,6 +220,10 @@ fn updated(before: &Link, mut after: Link) -> Result<Link, Refusal> {
         return Err(invalid(format!("The link's source is the cluster {old}, not {new}.")));
     }
     if after.client.0.is_empty() {
+        if after.bootstrap != before.bootstrap {
+            // The stored login must not go to an address that its owner has not named.
+            return Err(invalid("Other bootstrap.servers need the client's properties anew."));
+        }
         after.client = before.client.clone();
     }
     check_settings(&after).map(|()| after)
@@ -254,6 +265,7 @@ fn mirror(
 ) -> AlteredMirrors {
     let topics = Vec::from_iter(distinct(topics, |it| &it.name).map(|(topic, _)| topic));
     let (mut results, mut new, mut wider) = (Vec::new(), Vec::new(), Vec::new());
+    let deleted = seen.hard.links().deleted_of(name);
     for source in &topics {
         let refusal = match find(seen.hard, name, &source.name) {
             _ if is_internal(&source.name) => invalid("Internal topics are not copied."),
@@ -265,6 +277,9 @@ fn mirror(
                 let (name, count) = (source.name.clone(), source.partitions);
                 wider.push(MorePartitions { name, count, assignments: None });
                 continue;
+            }
+            Err(_) if deleted.contains(&(&*source.name, source.id)) => {
+                invalid("It was deleted after its promotion.")
             }
             Err(_) => {
                 let overrides = source.overrides.iter().cloned();
@@ -326,7 +341,8 @@ fn transit(
         return Err(Refusal::new(Why::InvalidUpdateVersion, "Its state has changed meanwhile."));
     }
     let accepts_gaps = accepts_gaps || mirror.accepts_gaps;
-    if (to, accepts_gaps) == (mirror.state, mirror.accepts_gaps) {
+    let ends_first_copy = mirror.is_in_first_copy() && version.is_some();
+    if (to, accepts_gaps) == (mirror.state, mirror.accepts_gaps) && !ends_first_copy {
         return Ok(());
     }
     let is_allowed = match to {

@@ -422,6 +422,7 @@ pub(super) fn delete(
             if let Some(deleted) = deleted {
                 deletions += 1;
                 records.push(Record::TopicDeleted { topic: deleted.id });
+                records.extend(super::links::after_deletion(seen.hard, deleted));
             }
             // A refusal reveals no more than the caller sent.
             Deletion {

@@ -28,7 +28,7 @@ pub enum Mutant {
     AssignmentsMixed,
     /// A new generation takes the number of the last one.
     GenerationReused,
-    /// A link overwrites the offsets of a group that has moved here (Redpanda Connect #3503).
+    /// A link overwrites the offsets of a group that has members here (Redpanda Connect #3503).
     CopyOverMembers,
 }
 

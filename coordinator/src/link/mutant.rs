@@ -8,3 +8,15 @@ pub enum Mutant {
     /// A mirror is promoted at a moment when it has caught up, although the source still grows.
     PromotesWhileMoving,
 }
+
+/// One bug in the copying of groups. A test switches it on with [`engine::mutants::with`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum GroupMutant {
+    /// A group that once had members here takes no more offsets.
+    HistoryEndsCopying,
+    /// A group's state ignores the topics whose offsets are not being copied.
+    ComparesCopyingOnly,
+    /// A copy that arrives late replaces an offset that a consumer has committed meanwhile.
+    LateCopyRewinds,
+}

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator::cluster::Topic;
 use coordinator::cluster::access::Hidden;
@@ -11,6 +12,7 @@ use coordinator::controller::{
     CLIENT_BYTES_MAX, LinkChange, Refusal, Reply, Request, SourceTopic, Transition,
 };
 use coordinator::image::Image;
+use coordinator::link::Note;
 use engine::ids::TopicPartition;
 use security::allowlist::Unlisted;
 
@@ -23,8 +25,8 @@ use crate::env::NetEnv;
 use crate::metrics::links::{Links, Progress, Report};
 use crate::mirror;
 use crate::wire::links::{
-    self as wire, AlterLinkRequest, AlterLinkResponse, Blocked, DescribeLinksRequest,
-    DescribeLinksResponse, DescribedGroup, DescribedLink, DescribedMirror, DescribedPartition,
+    self as wire, AlterLinkRequest, AlterLinkResponse, Blocked, DescribeLinksResponse,
+    DescribeRecentLinksRequest, DescribedGroup, DescribedLink, DescribedMirror, DescribedPartition,
     Settings, TopicResult,
 };
 use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
@@ -38,13 +40,13 @@ pub fn describe<E: NetEnv>(
     context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let request = DescribeLinksRequest::decode(&mut body, context.version)?;
+    let request = DescribeRecentLinksRequest::decode(&mut body, context.version)?;
     if let Err(error_code) = context.authorize(Operation::Describe, Resource::Cluster) {
         return Ok(context.encode(&DescribeLinksResponse { error_code, ..Default::default() }));
     }
     let (image, shared) = (shard.image(), &shard.options().metrics.links);
     let links = image.cluster().links().iter();
-    let links = links.map(|link| described(&image, shared, link, request.include_partitions));
+    let links = links.map(|link| described(&image, shared, link, &request));
     Ok(context.encode(&DescribeLinksResponse { links: links.collect(), ..Default::default() }))
 }
 
@@ -56,11 +58,17 @@ fn described<'i>(
     image: &'i Image,
     shared: &Links,
     (name, link): (&'i String, &'i Arc<Link>),
-    include_partitions: bool,
+    request: &DescribeRecentLinksRequest<'_>,
 ) -> DescribedLink<'i> {
+    let include_partitions = request.include_partitions;
+    let age_max = u64::try_from(request.age_max_ms).ok().map(Duration::from_millis);
+    let age_max = age_max.filter(|_| request.link.is_empty() || request.link == name);
+    // Before the report, which is then at least as new.
+    let is_outdated = age_max.is_some_and(|age_max| !shared.is_recent(name, age_max));
     let report = shared.reports().get(name).cloned();
     let is_syncing = report.is_some();
-    let Report { problems, blocked, promoting, groups } = report.unwrap_or_default();
+    let Report { mut problems, blocked, promoting, groups } = report.unwrap_or_default();
+    problems.extend((is_syncing && is_outdated).then(|| wire::OUTDATED.into()));
     let mirror = |topic: &'i Topic, mirror: &'i Mirror| {
         let progress = shared.progress();
         let led = topic.partitions().filter(|_| include_partitions).filter_map(|(partition, _)| {
@@ -68,10 +76,11 @@ fn described<'i>(
             Some(partition_of(partition.0, progress))
         });
         let waits = promoting.get(&*topic.name).filter(|_| mirror.state == MirrorState::Promoting);
+        let reason = if Note::of(mirror).is_some() { "" } else { &mirror.reason };
         DescribedMirror {
             topic: Cow::Borrowed(&topic.name),
             state: mirror.state as i8,
-            reason: brief(waits.unwrap_or(&mirror.reason)),
+            reason: brief(waits.map_or(reason, String::as_str)),
             version: mirror.version,
             partition_count: topic.partitions.len() as i32,
             partitions: led.collect(),

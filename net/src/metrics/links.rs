@@ -40,7 +40,7 @@ impl Progress {
 pub struct Report {
     /// Its failures.
     pub problems: Vec<String>,
-    /// The matching topics without a mirror, each with the reason.
+    /// The topics with records that stay behind at the source, each with the reason.
     pub blocked: BTreeMap<String, String>,
     /// The topics in promotion, each with what it waits for.
     pub promoting: BTreeMap<String, String>,
@@ -67,14 +67,25 @@ struct Traffic {
     debt: Option<(f64, Instant)>,
 }
 
+/// The rounds of one link's thread, by the times at which they began.
+#[derive(Clone, Copy, Debug, Default)]
+struct Rounds {
+    latest: Option<std::time::Instant>,
+    /// The one that its report is of.
+    reported: Option<std::time::Instant>,
+    /// A client waits for another.
+    is_wanted: bool,
+}
+
 /// The shared state of all links.
 #[derive(Debug, Default)]
 pub struct Links {
     progress: Mutex<BTreeMap<TopicPartition, Progress>>,
     traffic: Mutex<BTreeMap<String, Traffic>>,
     reports: Mutex<BTreeMap<String, Report>>,
+    rounds: Mutex<BTreeMap<String, Rounds>>,
     allowlist: OnceLock<Arc<Allowlist>>,
-    /// The number of images with links that shard 0 has taken.
+    /// The number of images with links that shard 0 has taken, and of wishes for a round.
     images: Mutex<u64>,
     has_image: Condvar,
 }
@@ -93,6 +104,35 @@ impl Links {
     /// The reports by link. There are none unless this broker serves the links.
     pub fn reports(&self) -> MutexGuard<'_, BTreeMap<String, Report>> {
         lock(&self.reports)
+    }
+
+    /// Whether a link's report is of a round that began within `age_max`. If not, its thread begins one.
+    pub(crate) fn is_recent(&self, link: &str, age_max: Duration) -> bool {
+        let is_recent =
+            |begun: Option<std::time::Instant>| begun.is_some_and(|at| at.elapsed() <= age_max);
+        let mut all = lock(&self.rounds);
+        let Some(rounds) = all.get_mut(link) else { return false };
+        if !is_recent(rounds.latest) {
+            rounds.is_wanted = true;
+            self.on_image();
+        }
+        is_recent(rounds.reported)
+    }
+
+    /// Whether a link's thread begins a round now: because one `is_due`, or a client waits for one.
+    pub fn begin_round(&self, link: &str, is_due: bool) -> bool {
+        let mut all = lock(&self.rounds);
+        let rounds = all.entry(link.into()).or_default();
+        let begins = std::mem::take(&mut rounds.is_wanted) || is_due;
+        if begins {
+            rounds.latest = Some(std::time::Instant::now());
+        }
+        begins
+    }
+
+    /// The link's report is now of its latest round.
+    pub fn end_round(&self, link: &str) {
+        lock(&self.rounds).entry(link.into()).and_modify(|it| it.reported = it.latest);
     }
 
     /// The files, addresses and credentials that links may use here. It is known from the first image with links on.
@@ -125,6 +165,7 @@ impl Links {
 
     pub(crate) fn forget(&self, link: &str) {
         lock(&self.traffic).remove(link);
+        lock(&self.rounds).remove(link);
     }
 
     pub(crate) fn on_image(&self) {

@@ -72,6 +72,7 @@ impl<E: NetEnv> Entry<E> {
         let accepts_gaps = link.accepts_gaps || mirror.accepts_gaps;
         let rules = Rules { keeps_deleted: link.keeps_deleted, accepts_gaps };
         self.mirroring.configure(rules, Timestamp(mirror.synced_ms));
+        self.mirroring.set_first_copy(mirror.is_in_first_copy());
         let mut state = self.state.borrow_mut();
         if std::mem::replace(&mut state.version, mirror.version) != mirror.version {
             (state.failure, state.errors, state.retry_at) = (None, 0, None);

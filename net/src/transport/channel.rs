@@ -192,7 +192,8 @@ fn ciphertext(tls: &mut Tls, plain: usize) -> io::Result<Vec<u8>> {
 /// Gives rustls some of `bytes`, and returns how many. Bytes after the peer's goodbye are dropped.
 fn feed(tls: &mut Tls, bytes: &[u8]) -> io::Result<usize> {
     let taken = tls.read_tls(&mut &*bytes)?;
-    let state = tls.process_new_packets().map_err(|it| invalid(security::tls_error::describe(&it)))?;
+    let state =
+        tls.process_new_packets().map_err(|it| invalid(security::tls_error::describe(&it)))?;
     // Replies to a peer's key updates leave with the next response, which may never come.
     if state.tls_bytes_to_write() > STEP_BYTES {
         return Err(invalid("the peer sends key updates and no requests"));

@@ -23,6 +23,9 @@ pub const MOVE: i8 = 5;
 /// The action that stores `synced`.
 pub const SYNCED: i8 = 6;
 
+/// The problem of a link whose last finished round is older than [`DescribeRecentLinksRequest::age_max_ms`].
+pub const OUTDATED: &str = "the link has not finished a new look at the source yet";
+
 message! {
     /// Asks one broker for all links, and for its part in them.
     pub struct DescribeLinksRequest:
@@ -30,6 +33,18 @@ message! {
     {
         /// Whether to return the partitions that the broker leads.
         include_partitions: bool,
+    }
+
+    /// The same request with its tagged fields. A broker before them ignores them.
+    pub struct DescribeRecentLinksRequest<'a>:
+        request 10_100 -> DescribeLinksResponse<'r>, versions 0..=0, flexible 0;
+    {
+        /// Whether to return the partitions that the broker leads.
+        include_partitions: bool,
+        /// A link whose last round began longer ago begins one now, and is described as [`OUTDATED`]. -1 for any age.
+        age_max_ms: i32 [0.., tag 0] = -1,
+        /// The link that this holds for; empty for all.
+        link: &'a str [0.., tag 1],
     }
 
     /// The links as this broker sees them.
@@ -55,7 +70,7 @@ message! {
         is_syncing: bool,
         /// The failures of the last round.
         problems: Array<'a, Cow<'a, str>>,
-        /// The matching topics that have no mirror.
+        /// The topics with records that stay behind at the source.
         blocked: Array<'a, Blocked<'a>>,
         /// The matching groups.
         groups: Array<'a, DescribedGroup<'a>>,
@@ -127,7 +142,7 @@ message! {
         problem: Cow<'a, str>,
     }
 
-    /// A topic of the source that cannot be mirrored.
+    /// A topic of the source that cannot be mirrored, or not wholly.
     pub struct Blocked<'a> {
         /// Its name.
         topic: Cow<'a, str>,

@@ -59,8 +59,13 @@ impl Admin {
         })
     }
 
-    /// Commits a link's copies. A group that has had members refuses with NON_EMPTY_GROUP.
-    pub(crate) fn commit_copies(&mut self, group_id: &str, offsets: &GroupOffsets) -> Result<()> {
+    /// Commits a link's copies. A group with members refuses with NON_EMPTY_GROUP.
+    pub(crate) fn commit_copies(
+        &mut self,
+        group_id: &str,
+        generation: i32,
+        offsets: &GroupOffsets,
+    ) -> Result<()> {
         Vec::from_iter(offsets).chunks(COMMITTED_MAX).try_for_each(|some| {
             let partitions = some.iter().map(|&(id, it)| {
                 let partition = OffsetCommitRequestPartition {
@@ -76,8 +81,13 @@ impl Admin {
                 partitions,
                 ..Default::default()
             });
-            let request =
-                OffsetCommitRequest { group_id, member_id: COPIER, topics, ..Default::default() };
+            let request = OffsetCommitRequest {
+                group_id,
+                generation_id_or_member_epoch: generation,
+                member_id: COPIER,
+                topics,
+                ..Default::default()
+            };
             self.retry(|admin| {
                 let to = only(admin.coordinators_of(&[group_id.into()])?)?;
                 admin.call_once(to, &request, |response| {

@@ -59,7 +59,7 @@ impl serde::Serialize for Error {
 }
 
 impl Error {
-    pub(super) fn left_out() -> Error {
+    pub(crate) fn left_out() -> Error {
         Error::Unreached("the broker left it out of its response".into())
     }
 

@@ -1,13 +1,14 @@
 //! Links to other clusters: their state as all brokers together know it, and changes. Only Ringbolt has them.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use coordinator::cluster::features::LINK_VERSION;
 use coordinator::cluster::links::{Link, MirrorState};
 use coordinator::controller::{SourceTopic, Transition};
 use net::api::links::{link_of, settings_of};
 use net::wire::links::{
-    self as wire, AlterLinkRequest, DescribeLinksRequest, DescribedLink, DescribedPartition,
+    self as wire, AlterLinkRequest, DescribeRecentLinksRequest, DescribedLink, DescribedPartition,
 };
 use net::wire::{ErrorCode, Request};
 use security::allowlist::Unlisted;
@@ -17,6 +18,17 @@ use super::{Admin, Each, Error, Result, To, check};
 
 /// Most topics of one change. Its records have to fit one entry of the metadata log.
 const TOPICS_MAX: usize = 100;
+
+/// A new look at the source may take so many of the target's timeouts …
+const LOOK_TIMEOUTS_MAX: u32 = 6;
+/// … but only so long if the last one has failed.
+const FAILING_LOOK_MAX: Duration = Duration::from_secs(1);
+/// The first and the longest pause between two questions for it.
+const LOOK_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+
+/// The state of a group that could not be compared, and the reason if that holds for all groups.
+pub(crate) const FAILED: &str = "failed";
+pub(crate) const NOT_COMPARED: &str = "its offsets could not be compared just now";
 
 /// A link.
 #[derive(Clone, Debug, Serialize)]
@@ -30,9 +42,9 @@ pub struct LinkStatus {
     pub problems: Vec<String>,
     /// Its topics, by name.
     pub mirrors: Vec<MirrorStatus>,
-    /// The matching topics that have no mirror, each with the reason.
+    /// The topics with records that stay behind at the source, each with the reason. Most have no mirror.
     pub blocked: BTreeMap<String, String>,
-    /// The matching groups with offsets in its mirrors.
+    /// The matching groups with offsets in its topics.
     pub copied_groups: Vec<GroupStatus>,
     /// Whether the list of topics is that of a finished look at the source.
     pub has_looked: bool,
@@ -219,6 +231,24 @@ impl LinkStatus {
         self.read_only().try_fold(0i64, |all, it| Some(all.saturating_add(it.lag?)))
     }
 
+    /// The topics that will not have all of the source by themselves, each with the reason: blocked, failed and paused ones.
+    pub fn left_behind(&self) -> BTreeMap<String, String> {
+        let halted = self.read_only().filter(|it| !it.state.is_copying());
+        let halted = halted.map(|it| (it.topic.clone(), format!("it is {}", it.state.word())));
+        halted.chain(self.blocked.clone()).collect()
+    }
+
+    /// Whether it lacks the results of the look that was asked for.
+    fn is_outdated(&self) -> bool {
+        !self.has_looked || self.problems.iter().any(|it| it == wire::OUTDATED)
+    }
+
+    /// Whether its last look has failed so far that no group has a state.
+    fn is_failing(&self) -> bool {
+        self.problems.iter().any(|it| it != wire::OUTDATED)
+            && self.copied_groups.iter().all(|it| it.state == FAILED)
+    }
+
     /// Adds one broker's part.
     fn merge(&mut self, part: &DescribedLink<'_>) {
         if part.is_syncing && !std::mem::replace(&mut self.has_looked, true) {
@@ -261,6 +291,12 @@ impl LinkStatus {
     }
 }
 
+fn find(all: Vec<LinkStatus>, name: &str) -> Result<LinkStatus> {
+    all.into_iter().find(|it| it.name == name).ok_or_else(|| {
+        Error::Invalid(format!("there is no link {name}; `ringbolt link status` lists them"))
+    })
+}
+
 impl Admin {
     /// Sends a request that ApiVersions does not list. Apache Kafka would close the connection.
     fn call_extension<'q, R: Request<'q>, T>(
@@ -281,10 +317,44 @@ impl Admin {
         outcome
     }
 
-    /// All links, by name, with the progress that each broker tells.
+    /// All links, by name, with the progress that each broker tells. Groups and blocked topics are as of the last look at
+    /// the source.
     pub fn links(&mut self) -> Result<Vec<LinkStatus>> {
+        self.describe_links("", -1)
+    }
+
+    /// The same after a new look of the link `name`, or of all if that is empty. Where that does not come to an end, the link
+    /// has a problem, and its groups are `failed`.
+    pub fn links_now(&mut self, name: &str) -> Result<Vec<LinkStatus>> {
+        let (since, mut pause) = (Instant::now(), LOOK_PAUSES.0);
+        let patience = self.target().timeout.saturating_mul(LOOK_TIMEOUTS_MAX);
+        loop {
+            let age_max_ms = || i32::try_from(since.elapsed().as_millis()).unwrap_or(i32::MAX);
+            let mut all = self.retry(|admin| admin.describe_links(name, age_max_ms()))?;
+            all.retain(|it| name.is_empty() || it.name == name);
+            let is_awaited = |it: &LinkStatus| {
+                let limit = if it.is_failing() { FAILING_LOOK_MAX } else { patience };
+                it.is_outdated() && since.elapsed() < limit
+            };
+            if !all.iter().any(is_awaited) {
+                for status in all.iter_mut().filter(|it| it.is_outdated()) {
+                    if status.is_failing() {
+                        status.problems.retain(|it| it != wire::OUTDATED);
+                    }
+                    for group in &mut status.copied_groups {
+                        (group.state, group.reason) = (FAILED.into(), NOT_COMPARED.into());
+                    }
+                }
+                return Ok(all);
+            }
+            std::thread::sleep(pause);
+            pause = (pause * 3 / 2).min(LOOK_PAUSES.1);
+        }
+    }
+
+    fn describe_links(&mut self, link: &str, age_max_ms: i32) -> Result<Vec<LinkStatus>> {
         let mut all = BTreeMap::<String, LinkStatus>::new();
-        let request = DescribeLinksRequest { include_partitions: true };
+        let request = DescribeRecentLinksRequest { include_partitions: true, age_max_ms, link };
         let asked = self.each_broker(|admin, id| {
             admin.call_extension(To::Broker(id), &request, |response| {
                 check(response.error_code, None)?;
@@ -315,17 +385,22 @@ impl Admin {
             status
                 .problems
                 .extend(failures.iter().map(|(id, error)| format!("broker {id}: {error}")));
-            status.mirrors.iter_mut().for_each(|mirror| mirror.add_up(status.link.paused));
+            for mirror in &mut status.mirrors {
+                mirror.add_up(status.link.paused);
+                mirror.reason = status.blocked.get(&mirror.topic).cloned().or(mirror.reason.take());
+            }
         }
         Ok(all.into_values().collect())
     }
 
     /// The link of this name.
     pub fn link(&mut self, name: &str) -> Result<LinkStatus> {
-        let found = self.retry(Admin::links)?.into_iter().find(|it| it.name == name);
-        found.ok_or_else(|| {
-            Error::Invalid(format!("there is no link {name}; `ringbolt link status` lists them"))
-        })
+        find(self.retry(Admin::links)?, name)
+    }
+
+    /// The same after a [new look](Admin::links_now).
+    pub fn link_now(&mut self, name: &str) -> Result<LinkStatus> {
+        find(self.links_now(name)?, name)
     }
 
     fn alter_link(&mut self, request: AlterLinkRequest<'_>) -> Result<Each<String, ()>> {

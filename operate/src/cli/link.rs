@@ -9,7 +9,7 @@ use coordinator::controller::Transition;
 use net::config::properties;
 use serde_json::json;
 
-use super::output::{Confirm, progress};
+use super::output::{note, progress};
 use super::{Connection, Outcome};
 use crate::admin::{self, Admin, LinkStatus, Target, read_settings};
 use crate::{link, units};
@@ -79,13 +79,8 @@ enum Verb {
     Promote(switch::Promote),
     /// Open mirrors for writing at once, because the source is gone.
     Failover(switch::Failover),
-    /// Remove a link whose topics are all promoted. They stay.
-    Delete {
-        /// The link
-        name: String,
-        #[command(flatten)]
-        confirm: Confirm,
-    },
+    /// Remove a link whose topics are all promoted. They stay. Records that are only at the source give exit code 1.
+    Delete(switch::Delete),
 }
 
 #[derive(clap::Args, Debug)]
@@ -126,7 +121,10 @@ struct Settings {
 impl Settings {
     fn apply(self, link: &mut Link, connection: &Connection) -> Outcome {
         if let Some(path) = &self.from {
-            connect(path, link, connection)?;
+            let topics = connect(path, link, connection)?.topics()?;
+            if let Some(warning) = link::topics::warning_without_ids(&topics) {
+                note(format_args!("Mind the source: {warning}."));
+            }
         }
         fn set<T>(field: &mut T, value: Option<T>) {
             value.into_iter().for_each(|value| *field = value);
@@ -242,12 +240,7 @@ impl Line {
                     format!("Resumed. `ringbolt link status {name}` shows whether it copies."),
                 )
             }
-            Verb::Delete { name, confirm } => {
-                admin.link(&name)?;
-                confirm.ask(format!("Delete the link {name}?"))?;
-                admin.delete_link(&name)?;
-                done(&name, format!("The link {name} is deleted. Its topics stay."))
-            }
+            Verb::Delete(delete) => delete.run(connection, admin),
         }
     }
 }

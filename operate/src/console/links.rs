@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, link, note, table, tile};
 use super::{Visit, charts, runbook};
-use crate::admin::{LinkStatus, MirrorStatus, Result};
+use crate::admin::{FAILED, LinkStatus, MirrorStatus, Result};
 use crate::cli::output::brief;
 use crate::http::Request;
 use crate::units;
@@ -46,7 +46,10 @@ fn one(request: &Request, status: &LinkStatus) -> Markup {
             h2 { (status.name) small { "from " (brief(&status.link.bootstrap)) } }
             @if status.is_paused() { (note("idle", "Paused.", "Nothing is copied.")) }
             @for problem in &status.problems { (note("bad", "The link has trouble:", problem)) }
-            @for (topic, why) in blocked.take(10) { (note("warn", &format!("{topic} is blocked:"), why)) }
+            @for (topic, why) in blocked.take(10) {
+                @let what = if status.mirror(topic).is_some() { "stays behind" } else { "is blocked" };
+                (note("warn", &format!("{topic} {what}:"), why))
+            }
         }
         dl.tiles {
             (tile("Lag", "", known(status.lag().map(count))))
@@ -67,11 +70,12 @@ fn one(request: &Request, status: &LinkStatus) -> Markup {
                     @for it in groups { tr {
                         td.wrap { (link("/groups/offsets", &it.group)) }
                         td { (it.state) }
-                        td.n { (count(it.behind)) }
+                        td.n { (known((it.state != FAILED).then(|| count(it.behind)))) }
                         td.wide.wrap.dim { (it.reason) }
                     } }
                 }))
                 (groups_foot)
+                p.dim { (runbook::with_code("As of the link's last look. Before you move a group, ask `ringbolt link status`.")) }
             }
         }
     }

@@ -1,92 +1,119 @@
-//! Copies the committed offsets of groups.
+//! Reads the groups of both clusters, and copies their committed offsets. [`coordinator::link::groups`] decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinator::link::{Pattern, offset_to_copy};
+use coordinator::link::Pattern;
+use coordinator::link::groups::{GroupState, Side, Tracker};
 use net::metrics::links::GroupReport;
 use net::wire::ErrorCode;
 
-use super::Session;
+use super::{Session, now};
 use crate::admin::{
-    Admin, Each, Error, GroupListing, GroupOffsets, OffsetSpec, Result, TopicPartition, all,
+    Admin, Each, Error, FAILED, GroupListing, GroupOffsets, OffsetSpec, Result, TopicPartition,
+    all, only,
 };
+use crate::cli::output::list;
 
-/// The offsets that this thread has last found or made equal to the source's, by group.
-pub(super) type Copied = BTreeMap<String, BTreeMap<TopicPartition, i64>>;
+/// The memory of each group, by name.
+pub(super) type Trackers = BTreeMap<String, Tracker<TopicPartition>>;
 
-/// The state of a group whose offsets could not be copied.
-pub(super) const FAILED: &str = "failed";
+/// The topics in which groups are compared, each with the reason if its offsets are not copied.
+pub(super) type Scope = BTreeMap<String, Option<String>>;
+
+/// The result for one group.
+pub(super) struct Outcome {
+    pub report: GroupReport,
+    /// The topics of the scope in which it has offsets at the source. All of them, if those could not be read.
+    pub topics: BTreeSet<String>,
+    /// Whether it has members there.
+    pub has_members: bool,
+}
+
+pub(super) fn failed(reason: impl ToString) -> GroupReport {
+    GroupReport { state: FAILED, behind: 0, reason: reason.to_string() }
+}
 
 fn listed(admin: &mut Admin) -> Result<impl Iterator<Item = GroupListing> + use<>> {
     Ok(admin.retry(|admin| all(admin.list_groups()?))?.into_values().flatten())
 }
 
-fn has_members(group: &GroupListing) -> bool {
-    !matches!(&*group.state, "" | "Empty" | "Dead")
+/// Whether each group has members. Before Kafka 2.6 the list has no states.
+fn with_members(admin: &mut Admin, groups: Vec<GroupListing>) -> Result<Each<String, bool>> {
+    let (unknown, known): (Vec<_>, Vec<_>) = groups.into_iter().partition(|it| it.state.is_empty());
+    let described =
+        admin.describe_groups(&Vec::from_iter(unknown.into_iter().map(|it| it.name)))?;
+    let described =
+        described.into_iter().map(|(name, group)| (name, group.map(|it| !it.members.is_empty())));
+    let known = known.into_iter().map(|it| (it.name, Ok(!matches!(&*it.state, "Empty" | "Dead"))));
+    Ok(known.chain(described).collect())
 }
 
-fn report(state: &'static str, behind: i64, reason: impl ToString) -> GroupReport {
-    GroupReport { state, behind, reason: reason.to_string() }
+/// The facts that all groups of one look share.
+struct Look<'a> {
+    scope: &'a Scope,
+    /// The high watermarks of the partitions that are being copied.
+    ends: Each<TopicPartition, i64>,
 }
 
-fn moved() -> GroupReport {
-    report("moved", 0, "its consumers are here, so its offsets are no longer copied")
+impl Look<'_> {
+    fn obstacle(&self, id: &TopicPartition) -> Option<String> {
+        let why = self.scope[&id.topic].as_ref()?;
+        Some(format!("its offsets in {} are not copied: {why}", id.topic))
+    }
 }
 
 impl Session<'_> {
-    /// Copies the offsets in these topics. If it `is_last`, a group fails while a transaction may change them.
+    /// Copies and compares the offsets in the topics of `scope`. If it `is_last`, a group fails while a transaction may
+    /// change them.
     pub(super) fn copy_offsets(
         &mut self,
-        topics: &BTreeSet<String>,
+        scope: &Scope,
         is_last: bool,
-        copied: &mut Copied,
-    ) -> Result<BTreeMap<String, GroupReport>> {
-        if topics.is_empty() || self.link.groups.is_empty() {
+        trackers: &mut Trackers,
+    ) -> Result<BTreeMap<String, Outcome>> {
+        if scope.is_empty() || self.link.groups.is_empty() {
             return Ok(BTreeMap::new());
         }
         let pattern = Pattern::new(&self.link.groups).map_err(Error::Invalid)?;
         // The list comes first: the offsets of a group without members are final.
         let groups = listed(&mut self.source)?
             .filter(|it| it.protocol != "share" && pattern.matches(&it.name));
-        let groups = BTreeMap::from_iter(groups.map(|it| (it.name.clone(), it)));
-        copied.retain(|name, _| groups.contains_key(name));
-        let is_wanted = |topic: &str| topics.contains(topic);
-        let names = Vec::from_iter(groups.keys().cloned());
-        let mut at_source = self.source.group_offsets(&names, is_last, is_wanted)?;
-        at_source.retain(|_, offsets| !offsets.as_ref().is_ok_and(BTreeMap::is_empty));
+        let members = with_members(&mut self.source, groups.collect())?;
+        trackers.retain(|name, _| members.contains_key(name));
+        let is_in_scope = |topic: &str| scope.contains_key(topic);
+        let names = Vec::from_iter(members.keys().cloned());
+        let mut at_source =
+            self.source.group_offsets(&names, is_last, |it| !is_last || is_in_scope(it))?;
+        at_source.retain(|_, offsets| {
+            offsets.as_ref().map_or(true, |all| all.keys().any(|id| is_in_scope(&id.topic)))
+        });
         if at_source.is_empty() {
             return Ok(BTreeMap::new());
         }
+        let running = listed(&mut self.local)?.filter(|it| at_source.contains_key(&it.name));
+        let running = with_members(&mut self.local, running.collect())?;
         let names = Vec::from_iter(at_source.keys().cloned());
-        let mut here =
-            self.local.retry(|admin| all(admin.group_offsets(&names, false, is_wanted)?))?;
-        let running =
-            BTreeSet::from_iter(listed(&mut self.local)?.filter(has_members).map(|it| it.name));
-        let ids =
-            BTreeSet::from_iter(at_source.values().flatten().flat_map(BTreeMap::keys).cloned());
-        let ends = self.local.offsets(&Vec::from_iter(ids), OffsetSpec::Latest)?;
-        let each = at_source.into_iter().map(|(name, source)| {
-            let local = here.remove(&name).unwrap_or_default();
-            let outcome = match source {
-                _ if running.contains(&name) => Ok(moved()),
-                Ok(source) => self.copy_group(
-                    &name,
-                    &source,
-                    local,
-                    &ends,
-                    copied.entry(name.clone()).or_default(),
-                ),
-                Err(error) => Err(error),
-            };
-            let state = match outcome {
-                Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => moved(),
-                Err(error) => report(FAILED, 0, error),
-                Ok(it) if it.state != "moved" && has_members(&groups[&name]) => {
-                    report("active", it.behind, "it has members at the source")
+        let mut here = self.local.group_offsets(&names, false, is_in_scope)?;
+        let ids = at_source.values().flatten().flat_map(BTreeMap::keys);
+        let ids = BTreeSet::from_iter(ids.filter(|id| scope.get(&id.topic) == Some(&None)));
+        let ids = Vec::from_iter(ids.into_iter().cloned());
+        let look = Look { scope, ends: self.local.offsets(&ids, OffsetSpec::Latest)? };
+        let each = at_source.into_iter().map(|(name, offsets)| {
+            let topics = match &offsets {
+                Ok(all) => {
+                    all.keys().map(|id| id.topic.clone()).filter(|it| is_in_scope(it)).collect()
                 }
-                Ok(it) => it,
+                Err(_) => scope.keys().cloned().collect(),
             };
-            (name, state)
+            let (tracker, local) = (trackers.entry(name.clone()).or_default(), here.remove(&name));
+            let report = offsets.and_then(|offsets| {
+                let source = Side::new(offsets, members[&name].clone()?);
+                let is_running = running.get(&name).cloned().unwrap_or(Ok(false))?;
+                let local = Side::new(local.unwrap_or(Err(Error::left_out()))?, is_running);
+                self.copy_group(&name, source, local, &look, tracker)
+            });
+            let has_members = members[&name] == Ok(true);
+            (name, Outcome { report: report.unwrap_or_else(failed), topics, has_members })
         });
         Ok(each.collect())
     }
@@ -94,41 +121,40 @@ impl Session<'_> {
     fn copy_group(
         &mut self,
         group: &str,
-        source: &GroupOffsets,
-        mut local: GroupOffsets,
-        ends: &Each<TopicPartition, i64>,
-        copied: &mut BTreeMap<TopicPartition, i64>,
+        mut source: Side<TopicPartition>,
+        mut local: Side<TopicPartition>,
+        look: &Look<'_>,
+        tracker: &mut Tracker<TopicPartition>,
     ) -> Result<GroupReport> {
-        let (mut changes, mut unknown_end) = (GroupOffsets::new(), None);
-        for (id, offset) in source {
-            match &ends[id] {
-                Ok(end) => {
-                    let copy =
-                        offset_to_copy(offset, local.get(id), copied.get(id).copied(), *end, None);
-                    changes.extend(copy.map(|copy| (id.clone(), copy)));
+        let is_in_scope = |topic: &str| look.scope.contains_key(topic);
+        let outside = source.offsets.extract_if(.., |id, _| !is_in_scope(&id.topic));
+        let outside = BTreeSet::from_iter(outside.map(|(id, _)| id.topic));
+        let copies = tracker.copies(&source, &local, |id| look.ends.get(id)?.clone().ok());
+        for (generation, offsets) in &copies {
+            match self.local.commit_copies(group, *generation, offsets) {
+                Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => {
+                    local.has_members = true;
                 }
-                Err(error) => unknown_end = Some(error.clone().of(id)),
+                committed => committed?,
             }
         }
-        self.local.commit_copies(group, &changes)?;
-        copied.extend(changes.iter().map(|(id, it)| (id.clone(), it.offset)));
-        local.append(&mut changes);
-        let (mut behind, mut is_ahead) = (0i64, false);
-        for (id, offset) in source {
-            let here = local.get(id).map_or(0, |it| it.offset);
-            if here == offset.offset {
-                copied.insert(id.clone(), here);
-            }
-            behind = behind.saturating_add((offset.offset - here).max(0));
-            is_ahead |= here > offset.offset;
+        if !copies.is_empty() {
+            let now: Each<_, GroupOffsets> =
+                self.local.group_offsets(&[group.into()], false, is_in_scope)?;
+            local.offsets = only(now)?;
         }
-        Ok(match unknown_end {
-            Some(error) => return Err(error),
-            None if is_ahead => report("moved", behind, "it has later offsets here, which stay"),
-            None if behind > 0 => {
-                report("behind", behind, "the records at its offsets are not here yet")
-            }
-            None => report("synced", 0, ""),
-        })
+        let unknown = source
+            .offsets
+            .keys()
+            .find_map(|id| look.ends.get(id)?.clone().err().map(|it| it.of(id)));
+        if let Some(error) = unknown {
+            return Err(error);
+        }
+        let mut compared = tracker.compare(&source, &local, |id| look.obstacle(id), now());
+        if compared.state == GroupState::Synced && !outside.is_empty() {
+            compared.reason = format!("it also reads topics outside the link: {}", list(outside));
+        }
+        let (state, behind, reason) = (compared.state.word(), compared.behind, compared.reason);
+        Ok(GroupReport { state, behind, reason })
     }
 }

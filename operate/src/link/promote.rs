@@ -1,25 +1,18 @@
 //! Carries out promotions: watches the ends on both sides, copies settings and offsets once more, looks again, and commits.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
-use std::time::Instant;
 
 use coordinator::cluster::links::MirrorState;
 use coordinator::controller::Transition;
-use coordinator::link::{Ends, Promotion, Verdict};
+use coordinator::link::{Ends, Note, Promotion, Verdict};
 use engine::ids::TopicId;
 
 use super::topics::is_same;
-use super::{Known, Memory, Session, groups};
-use crate::admin::{OffsetSpec, Result, Topic, TopicPartition};
+use super::{Known, Memory, Session, now};
+use crate::admin::{FAILED, OffsetSpec, Result, Topic, TopicPartition};
 
 /// By topic and version of its state.
 pub(super) type Promotions = BTreeMap<(TopicId, i32), Promotion>;
-
-fn now() -> engine::time::Instant {
-    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    engine::time::Instant::ZERO.after(ORIGIN.elapsed())
-}
 
 fn key((topic, mirror): &Known) -> (TopicId, i32) {
     (topic.id, mirror.version)
@@ -43,10 +36,10 @@ impl Session<'_> {
             let obstacles = self.copy_the_rest(&ready, &found, memory)?;
             let found = self.look()?;
             verdicts.extend(self.verdicts(&ready, &found, &mut memory.promotions)?);
-            for (name, why) in obstacles {
+            for (name, obstacle) in obstacles {
                 verdicts.entry(name).and_modify(|it| {
                     if *it == Verdict::Ready {
-                        *it = Verdict::Wait(why);
+                        *it = obstacle;
                     }
                 });
             }
@@ -54,7 +47,10 @@ impl Session<'_> {
         let mut transitions = Vec::new();
         for (name, verdict) in verdicts {
             let (to, reason) = match verdict {
-                Verdict::Ready => (MirrorState::Promoted, String::new()),
+                Verdict::Ready => {
+                    let sum = memory.promotions[&key(&promoting[&name])].source_sum();
+                    (MirrorState::Promoted, Note::Drained(sum).to_string())
+                }
                 Verdict::Refuse(why) => (MirrorState::Mirroring, format!("not promoted: {why}")),
                 Verdict::Wait(why) => {
                     memory.report.promoting.insert(name, why);
@@ -73,20 +69,37 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Copies the settings and the group offsets for the last time. Returns the topics for which that has failed, with the reasons.
+    /// Copies the settings and the group offsets for the last time. Returns the topics for which that has failed, or whose
+    /// promotion would strand a group at the source.
     fn copy_the_rest(
         &mut self,
         ready: &BTreeMap<String, Known>,
         found: &BTreeMap<String, Topic>,
         memory: &mut Memory,
-    ) -> Result<BTreeMap<String, String>> {
-        let mut obstacles = self.copy_topics(ready.keys().map(|name| &found[name]))?;
-        let groups =
-            self.copy_offsets(&ready.keys().cloned().collect(), true, &mut memory.offsets)?;
-        if let Some((group, it)) = groups.iter().find(|(_, it)| it.state == groups::FAILED) {
-            obstacles.extend(
-                ready.keys().map(|name| (name.clone(), format!("group {group}: {}", it.reason))),
-            );
+    ) -> Result<BTreeMap<String, Verdict>> {
+        let failed = self.copy_topics(ready.keys().map(|name| &found[name]))?.into_iter();
+        let mut obstacles =
+            BTreeMap::from_iter(failed.map(|(name, why)| (name, Verdict::Wait(why))));
+        let scope = ready.keys().map(|name| (name.clone(), None)).collect();
+        for (group, outcome) in self.copy_offsets(&scope, true, &mut memory.groups)? {
+            let is_forced = |name: &&String| Note::of(&ready[*name].1) == Some(Note::Forced);
+            for name in outcome.topics.iter().filter(|name| !is_forced(name)) {
+                let is_read = |id| memory.groups[&group].has_just_changed(id, now());
+                let obstacle = if outcome.has_members {
+                    Verdict::Refuse(format!(
+                        "the group {group} has members at the source: move it first, or add --force"
+                    ))
+                } else if outcome.report.state == FAILED {
+                    Verdict::Wait(format!("group {group}: {}", outcome.report.reason))
+                } else if found[name].ids().iter().any(is_read) {
+                    Verdict::Wait(format!("the group {group} still commits at the source"))
+                } else {
+                    continue;
+                };
+                if !matches!(obstacles.get(name), Some(Verdict::Refuse(_))) {
+                    obstacles.insert(name.clone(), obstacle);
+                }
+            }
         }
         Ok(obstacles)
     }

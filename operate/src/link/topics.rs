@@ -1,6 +1,7 @@
 //! The topics of a link: which ones it takes, and the settings of their mirrors.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use coordinator::cluster::Overrides;
 use coordinator::cluster::links::{Link, MirrorState};
@@ -8,20 +9,35 @@ use coordinator::controller::{SourceTopic, Transition, is_internal};
 use coordinator::link::Pattern;
 use engine::ids::TopicId;
 
+use super::groups::Scope;
 use super::{Known, Session};
 use crate::admin::{Alter, Config, Error, Resource, Result, Topic};
 
 /// Settings that a mirror takes even where they are only the source's defaults. This cluster's defaults might delete
 /// records that the source keeps, or refuse those that its producers write.
-const PINNED: [&str; 7] = [
+const PINNED: [&str; 11] = [
     "cleanup.policy",
+    "compression.type",
     "delete.retention.ms",
+    "max.compaction.lag.ms",
     "max.message.bytes",
+    TIMESTAMP_BOUNDS[0],
+    TIMESTAMP_BOUNDS[1],
     "message.timestamp.type",
     "min.compaction.lag.ms",
     "retention.bytes",
     "retention.ms",
 ];
+const TIMESTAMP_BOUNDS: [&str; 2] =
+    ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+/// The one setting for both bounds before Kafka 3.6. Until 4.0 it holds where they are unlimited.
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+
+/// Kafka's own topics that Metadata does not call internal.
+const UNMARKED_INTERNAL: [&str; 2] = ["__cluster_metadata", "__remote_log_metadata"];
+
+/// The longest wait until this broker's image has the mirrors that were just created.
+const IMAGE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The stored progress of a compacted mirror is at most this part of `delete.retention.ms` behind.
 const SYNCED_PART: i64 = 8;
@@ -39,7 +55,25 @@ pub fn settings(source: &[Config]) -> (Overrides, Overrides) {
     let wanted = source.iter().filter(|it| it.source == "topic" || PINNED.contains(&&*it.name));
     let wanted = wanted.filter(|it| !is_local(&it.name));
     let values = wanted.filter_map(|it| Some((it.name.clone(), it.value.clone()?)));
-    values.partition(|(name, value)| engine::config::parse(name, value).is_ok())
+    let mut values = Overrides::from_iter(values);
+    values.remove(TIMESTAMP_DIFFERENCE);
+    let difference = source.iter().find(|it| it.name == TIMESTAMP_DIFFERENCE);
+    if let Some(difference) = difference.and_then(|it| it.value.as_ref()) {
+        for bound in TIMESTAMP_BOUNDS {
+            if values.get(bound).is_none_or(|it| it.parse() == Ok(i64::MAX)) {
+                values.insert(bound.into(), difference.clone());
+            }
+        }
+    }
+    values.into_iter().partition(|(name, value)| engine::config::parse(name, value).is_ok())
+}
+
+/// The warning for a source that gives its topics no ids.
+pub fn warning_without_ids(topics: &[Topic]) -> Option<&'static str> {
+    topics.iter().any(|it| id_of(it) == TopicId::ZERO).then_some(
+        "it has no topic ids (Kafka before 2.8), so a topic that is deleted and created anew there may be \
+         joined to its old mirror: delete that mirror first",
+    )
 }
 
 /// The test for the topics that a link takes.
@@ -47,8 +81,11 @@ pub fn filter(link: &Link) -> Result<impl Fn(&Topic) -> bool + use<>> {
     let pattern = |text| Pattern::new(text).map_err(Error::Invalid);
     let (included, excluded) = (pattern(&link.topics)?, pattern(&link.excluded_topics)?);
     Ok(move |topic: &Topic| {
-        let is_ordinary = !topic.internal && !is_internal(&topic.name);
-        is_ordinary && included.matches(&topic.name) && !excluded.matches(&topic.name)
+        let is_kafkas = is_internal(&topic.name) || UNMARKED_INTERNAL.contains(&&*topic.name);
+        !topic.internal
+            && !is_kafkas
+            && included.matches(&topic.name)
+            && !excluded.matches(&topic.name)
     })
 }
 
@@ -73,16 +110,35 @@ impl Session<'_> {
         Ok(self.source.topics()?.into_iter().map(|topic| (topic.name.clone(), topic)).collect())
     }
 
-    /// The mirrors that copy from one of these topics.
-    pub(super) fn copying(&self, found: &BTreeMap<String, Topic>) -> BTreeSet<String> {
-        let is_copying = |name: &str, known: &Known| {
-            known.1.state.is_copying() && found.get(name).is_some_and(|it| is_same(it, known))
-        };
-        self.mirrors()
-            .into_iter()
-            .filter(|(name, it)| is_copying(name, it))
-            .map(|(name, _)| name)
-            .collect()
+    /// The mirrors that would copy, but whose topics the source does not list, each with that finding.
+    pub(super) fn gone(
+        &self,
+        found: &BTreeMap<String, Topic>,
+    ) -> impl Iterator<Item = (String, String)> {
+        let why = "the source no longer has it: delete the mirror, or keep it with `ringbolt link failover`";
+        let gone =
+            |(name, it): &(String, Known)| it.1.state.is_copying() && !found.contains_key(name);
+        self.mirrors().into_iter().filter(gone).map(move |(name, _)| (name, why.into()))
+    }
+
+    /// All topics of the link that the source has, whatever their state.
+    pub(super) fn scope(
+        &self,
+        found: &BTreeMap<String, Topic>,
+        blocked: &BTreeMap<String, String>,
+    ) -> Scope {
+        let mut scope = Scope::from_iter(
+            blocked.keys().map(|name| (name.clone(), Some("it is blocked".into()))),
+        );
+        for (name, known) in self.mirrors() {
+            let obstacle = match (found.get(&name), known.1.state) {
+                (Some(topic), state) if state.is_copying() && is_same(topic, &known) => None,
+                (_, state) if state.is_copying() => Some("the source no longer has it".into()),
+                (_, state) => Some(format!("it is {}", state.word())),
+            };
+            scope.insert(name, obstacle);
+        }
+        scope
     }
 
     /// Creates and widens the mirrors of these topics, and copies their settings. Returns the reason for each that it could not.
@@ -92,6 +148,12 @@ impl Session<'_> {
     ) -> Result<BTreeMap<String, String>> {
         let (mirrors, matches) = (self.mirrors(), filter(&self.link)?);
         let (mut blocked, mut followed, mut recreated) = (BTreeMap::new(), Vec::new(), Vec::new());
+        // Not older than the mirrors: a topic that has left those is among the deleted ones here.
+        let image = self.node.metrics.image();
+        let deleted = image.cluster().links().deleted_of(self.name);
+        let was_deleted = |it: &Topic| {
+            [id_of(it), TopicId::ZERO].iter().any(|id| deleted.contains(&(it.name.as_str(), *id)))
+        };
         for topic in found {
             match mirrors.get(&topic.name) {
                 Some((_, mirror)) if !mirror.state.is_copying() => {}
@@ -101,8 +163,8 @@ impl Session<'_> {
                     version: Some(mirror.version),
                     ..Transition::new(&topic.name, MirrorState::Failed)
                 }),
-                None if !matches(topic) => {}
-                None if self.node.metrics.image().topic(&topic.name).is_some() => {
+                None if !matches(topic) || was_deleted(topic) => {}
+                None if image.topic(&topic.name).is_some() => {
                     let why =
                         "a topic of this name exists here: delete it, or exclude it from the link";
                     blocked.insert(topic.name.clone(), why.into());
@@ -112,7 +174,8 @@ impl Session<'_> {
         }
         self.local.move_mirrors(self.name, &recreated)?;
         let resources = Vec::from_iter(followed.iter().map(|it| Resource::Topic(it.name.clone())));
-        let keys = Vec::from_iter(engine::config::SETTINGS.iter().map(|setting| setting.name));
+        let keys = engine::config::SETTINGS.iter().map(|setting| setting.name);
+        let keys = Vec::from_iter(keys.chain([TIMESTAMP_DIFFERENCE]));
         let (mut configs, mut missing) =
             (self.source.configs_of(&resources, Some(&keys))?, Vec::new());
         for (topic, resource) in followed.into_iter().zip(&resources) {
@@ -140,7 +203,29 @@ impl Session<'_> {
         for (name, added) in self.local.add_mirrors(self.name, &missing)? {
             blocked.extend(added.err().map(|error| (name, error.to_string())));
         }
+        missing.retain(|topic| !blocked.contains_key(&topic.name));
+        self.await_image(&missing)?;
         Ok(blocked)
+    }
+
+    /// Waits until this broker knows these mirrors: a status that is sent from here must list them.
+    fn await_image(&self, topics: &[SourceTopic]) -> Result<()> {
+        let (since, mut seen) = (Instant::now(), 0);
+        loop {
+            let image = self.node.metrics.image();
+            let is_known = |it: &SourceTopic| {
+                image
+                    .topic(&it.name)
+                    .is_some_and(|own| own.partitions.len() as i32 >= it.partitions)
+            };
+            match IMAGE_WAIT_MAX.checked_sub(since.elapsed()) {
+                _ if topics.iter().all(is_known) => return Ok(()),
+                Some(left) => seen = self.node.metrics.links.wait_for_image(seen, left),
+                None => {
+                    return Err(Error::Invalid("new mirrors have not reached this broker".into()));
+                }
+            }
+        }
     }
 
     fn copy_settings(
@@ -202,4 +287,10 @@ fn a_mirror_takes_the_settings_that_decide_about_its_records() {
     );
     assert_eq!(Vec::from_iter(taken.keys()), ["retention.ms", "segment.ms"]);
     assert_eq!(Vec::from_iter(refused.keys()), ["confluent.tier.enable"]);
+    let old = [(TIMESTAMP_DIFFERENCE, "5", "topic"), (TIMESTAMP_BOUNDS[0], "7", "default")];
+    let (taken, refused) = settings(&old.map(config));
+    assert_eq!(
+        (Vec::from_iter(taken.into_values()), refused.len()),
+        (vec!["7".into(), "5".into()], 0)
+    );
 }

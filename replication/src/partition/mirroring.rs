@@ -94,6 +94,11 @@ impl<E: Env> Mirroring<E> {
         self.copier.borrow_mut().configure(rules, synced);
     }
 
+    /// See [`Copier::set_first_copy`].
+    pub fn set_first_copy(&self, is_first_copy: bool) {
+        self.copier.borrow_mut().set_first_copy(is_first_copy);
+    }
+
     /// See [`Copier::synced`].
     pub fn synced(&self) -> Timestamp {
         self.copier.borrow().synced()

@@ -1,7 +1,7 @@
 //! OffsetCommit and OffsetDelete. Kafka: `OffsetMetadataManager.commitOffset`, `deleteOffsets`.
 
 use engine::ids::PartitionIndex;
-use engine::mutants::armed;
+use engine::mutants::{armed, is_active};
 
 use crate::group::classic::Live;
 use crate::group::classic::context::ClassicContext;
@@ -12,7 +12,8 @@ use crate::group::records::bytes::STRING_BYTES_MAX;
 use crate::group::records::{OffsetKey, OffsetValue, Record};
 use crate::group::request::{CommitOffsets, DeleteOffsets, GroupFault, Outcomes, Reply, expiry};
 use crate::group::{Group, Hard};
-use crate::link::COPIER;
+use crate::link::groups::REWIND;
+use crate::link::{COPIER, GroupMutant};
 use crate::machine::Token;
 
 /// About a record's size beyond its names and metadata, in bytes.
@@ -29,7 +30,7 @@ pub(in crate::group) fn commit(
 ) {
     let outcome = check_names(&request)
         .and_then(|()| admit(hard, live, topics, context, &request))
-        .and_then(|()| record(topics, context, &request));
+        .and_then(|()| record(hard, topics, context, &request));
     let reply = Reply::OffsetsCommitted(outcome);
     match armed(context.config.mutant) {
         Some(Mutant::CommitToldEarly) => context.out.reply_now(from, reply),
@@ -61,11 +62,18 @@ fn admit(
     context: &mut ClassicContext<'_>,
     request: &CommitOffsets,
 ) -> Result<(), GroupFault> {
-    if request.member == COPIER && armed(context.config.mutant) != Some(Mutant::CopyOverMembers) {
-        // A group that has had members keeps their last generation or epoch until its offsets are gone.
-        let is_unused =
-            matches!(hard.groups.get(&request.group), None | Some(Group::Classic(None)));
-        return (is_unused && live.is_none()).then_some(()).ok_or(GroupFault::NonEmptyGroup);
+    if request.member == COPIER {
+        let has_members = match hard.groups.get(&request.group) {
+            _ if armed(context.config.mutant) == Some(Mutant::CopyOverMembers) => false,
+            Some(Group::Classic(Some(_)) | Group::Consumer(_))
+                if is_active(GroupMutant::HistoryEndsCopying) =>
+            {
+                true
+            }
+            Some(Group::Consumer(group)) => group.members().len() > 0,
+            None | Some(Group::Classic(_)) => live.is_some(),
+        };
+        return if has_members { Err(GroupFault::NonEmptyGroup) } else { Ok(()) };
     }
     match (hard.groups.get(&request.group), live) {
         // A client without membership needs no group beforehand.
@@ -93,8 +101,9 @@ fn admit(
     }
 }
 
-/// Writes a record for each valid offset.
+/// Writes a record for each valid offset. A link's copy leaves a later one alone.
 fn record(
+    hard: &Hard,
     seen: &View,
     context: &mut ClassicContext<'_>,
     request: &CommitOffsets,
@@ -103,6 +112,10 @@ fn record(
     let expires = request.retention.map(|retention| expiry(committed, retention));
     let mut outcomes = Vec::with_capacity(request.topics.len());
     let (mut records, mut bytes) = (Vec::new(), 0);
+    let is_copy = request.member == COPIER
+        && request.generation != REWIND
+        && !is_active(GroupMutant::LateCopyRewinds);
+    let present = is_copy.then(|| hard.offsets.lookup(&request.group));
     for (topic, partitions) in &request.topics {
         let mut of_topic = Vec::with_capacity(partitions.len());
         let topic_id = request.view.by_name(topic).map(|(id, _)| id);
@@ -113,7 +126,8 @@ fn record(
             let fault = is_too_long(metadata, context.config.offset_metadata_max)
                 .then_some(GroupFault::OffsetMetadataTooLarge);
             of_topic.push((one.partition, fault));
-            if fault.is_some() || is_deleted {
+            let present = present.as_ref().and_then(|offset| offset(topic, one.partition));
+            if fault.is_some() || is_deleted || present.is_some_and(|it| it.offset > one.offset) {
                 continue;
             }
             bytes += request.group.len() + topic.len() + metadata.len() + RECORD_OVERHEAD;

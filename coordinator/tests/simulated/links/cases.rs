@@ -117,3 +117,33 @@ fn a_promotion_is_final_and_begins_an_epoch() {
     assert!(refusal(&mut alone, to(Mirroring, None)).is_some());
     assert_eq!(alone.widen(more("t", 2)), None);
 }
+
+#[test]
+fn a_topic_that_was_deleted_after_its_promotion_stays_deleted() {
+    let mut alone = with_mirror();
+    assert_eq!(refusal(&mut alone, to(MirrorState::FailedOver, None)), None);
+    assert_eq!(alone.delete(vec![by_name("t")]), [None]);
+    let bytes = snapshot::encode(&alone.cluster, Offset::new(9));
+    for cluster in [alone.replayed(), snapshot::decode(&bytes).unwrap().0] {
+        assert_eq!(cluster.links().deleted_of("old"), [("t", TopicId::from_bytes([1; 16]))].into());
+    }
+    assert!(refusal(&mut alone, mirror_of("t", 1, 1)).is_some());
+    assert_eq!(refusal(&mut alone, mirror_of("t", 2, 1)), None, "the source has created it anew");
+    assert_eq!(alone.delete(vec![by_name("t")]), [None]);
+    assert_eq!(refusal(&mut alone, mirror_of("t", 2, 1)), None, "a mere mirror is copied anew");
+    assert_eq!(alone.delete(vec![by_name("t")]), [None]);
+    assert_eq!(refusal(&mut alone, LinkChange::Delete), None);
+    assert!(alone.cluster.links().deleted_of("old").is_empty());
+}
+
+#[test]
+fn a_stored_login_goes_to_no_other_address() {
+    let update = |bootstrap: &str, client: &[u8]| {
+        let (bootstrap, client) = (bootstrap.into(), Hidden(client.into()));
+        LinkChange::Update(Arc::new(Link { bootstrap, client, ..Link::clone(&link()) }))
+    };
+    let mut alone = with_mirror();
+    assert_eq!(refusal(&mut alone, update("old:9092", b"")), None);
+    assert_eq!(refusal(&mut alone, update("other:9092", b"")), Some(Why::RequestInvalid));
+    assert_eq!(refusal(&mut alone, update("other:9092", b"sasl.password=own")), None);
+}

@@ -90,6 +90,7 @@ pub struct World {
     groups: Groups,
     last_copied: Option<i64>,
     has_group_moved: bool,
+    has_members: bool,
     /// The ids that local producers have used.
     producers: BTreeSet<i64>,
     outcome: Outcome,
@@ -127,6 +128,7 @@ impl World {
             groups: Groups::new(GroupConfig { mutant: bugs.group, ..GroupConfig::default() }),
             last_copied: None,
             has_group_moved: false,
+            has_members: false,
             producers: BTreeSet::new(),
             outcome: Outcome::default(),
             env,
@@ -471,7 +473,7 @@ impl World {
             offset_to_copy(&source, local.as_ref(), self.last_copied, ours, self.bugs.link);
         let Some(GroupOffset { offset, .. }) = wanted else { return };
         let is_taken = self.groups.commit(COPIER, -1, offset).is_none();
-        assert_eq!(is_taken, !self.has_group_moved, "OffsetsNeverAhead: the group has moved");
+        assert_eq!(is_taken, !self.has_members, "OffsetsNeverAhead: the group has members");
         if is_taken {
             assert!(offset <= ours, "OffsetsNeverAhead: {offset} is beyond {ours}");
             self.last_copied = Some(offset);
@@ -488,7 +490,8 @@ impl World {
         self.groups.joined(joining).unwrap();
         self.groups.sync(&member, 1, &[]);
         assert_eq!(self.groups.commit(&member, 1, 0), None);
-        if self.random.one_in(2) {
+        self.has_members = !self.random.one_in(2);
+        if !self.has_members {
             self.groups.leave(vec![Leaver { member, instance: None, reason: None }]);
         }
     }

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::controller::Request;
+use coordinator::image::Image;
 use engine::env::Queue;
 use engine::ids::{TopicId, TopicPartition};
 use engine::log::ReadError;
@@ -136,6 +137,13 @@ pub async fn store_extents<E: NetEnv>(shard: Shard<E>) {
     }
 }
 
+/// Whether a topic is a mirror whose log start follows its source's. Its segments end elsewhere, so retention here would
+/// delete records that the source still serves.
+fn follows_source(image: &Image, topic: TopicId) -> bool {
+    let links = image.cluster().links();
+    links.read_only(topic).and_then(|it| links.link(&it.link)).is_some_and(|it| !it.keeps_deleted)
+}
+
 /// Begins the rounds that every log needs.
 pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
     let (env, options) = (shard.env(), shard.options());
@@ -146,10 +154,12 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
             log.maintain().await
         });
     env.spawn(Queue::Background, maintain);
-    let retain =
-        look_after(shard.clone(), options.retain_every, shard.0.retention.clone(), async |log| {
-            log.retain().await
-        });
+    let owner = shard.clone();
+    let retain = async move |partition: &Partition<E>| {
+        let is_exempt = follows_source(&owner.image(), partition.log().identity().topic);
+        if is_exempt { Ok(()) } else { partition.retain().await }
+    };
+    let retain = look_after(shard.clone(), options.retain_every, shard.0.retention.clone(), retain);
     env.spawn(Queue::Background, retain);
     // A separate task: the others may wait for a descriptor that this one releases.
     let rest =

@@ -1,10 +1,11 @@
 //! `ringbolt link check`: reads a source as a link would, and says what would not move.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use coordinator::cluster::links::Link;
 use engine::batch::MAGIC;
+use engine::config::{self, EngineLimits, LogOverrides};
 use net::wire::Records;
 use net::wire::fetch::{FetchRequest, RequestPartition, RequestTopic};
 use net::wire::scram_credentials::DescribeUserScramCredentialsRequest;
@@ -12,7 +13,7 @@ use security::allowlist::{self, Allowlist};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::admin::{Admin, Error, OffsetSpec, Resource, Result, To, Topic, check};
+use crate::admin::{Admin, Config, Error, OffsetSpec, Resource, Result, To, Topic, check};
 use crate::cli::output::{list, progress, table};
 use crate::cli::{Connection, Outcome};
 use crate::link::topics;
@@ -53,12 +54,19 @@ impl Check {
         let source = &mut super::connect(&self.from, &mut link, connection)?;
         let mut found = source.topics()?;
         found.retain(topics::filter(&link)?);
+        let mut defaults = BTreeMap::new();
         let mut findings = progress("Reading the source", |bar| {
             bar.set_length(found.len() as u64);
-            let each = bar.wrap_iter(found.iter()).map(|topic| of_topic(source, topic));
+            let each =
+                bar.wrap_iter(found.iter()).map(|topic| of_topic(source, topic, &mut defaults));
             Vec::from_iter(each.flatten())
         });
-        findings.extend(of_target(local, &link, &found)?);
+        let brokers = local.cluster()?.controller;
+        let own =
+            brokers.and_then(|id| local.configs(&Resource::Broker(id)).ok()).unwrap_or_default();
+        findings.extend(of_target(local, &link, &found, &own)?);
+        findings.extend(of_defaults(&defaults, &own));
+        findings.extend(topics::warning_without_ids(&found).map(|it| finding(false, "source", it)));
         findings.extend(of_allowlists(local, &link)?);
         findings.extend(of_cluster(source));
         findings.sort_by_key(|it| !it.blocks);
@@ -85,14 +93,22 @@ impl Check {
     }
 }
 
-fn of_topic(source: &mut Admin, topic: &Topic) -> Vec<Finding> {
+/// Adds to `defaults` those of the source that the topic has, and that its mirror does not take.
+fn of_topic(
+    source: &mut Admin,
+    topic: &Topic,
+    defaults: &mut BTreeMap<String, String>,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     match source.configs(&Resource::Topic(topic.name.clone())) {
         Err(error) => findings.push(finding(true, &topic.name, format!("its settings: {error}"))),
         Ok(configs) => {
             let local =
                 configs.iter().filter(|it| it.source == "topic" && topics::is_local(&it.name));
-            let mut left = topics::settings(&configs).1;
+            let (taken, mut left) = topics::settings(&configs);
+            let usual =
+                configs.iter().filter(|it| it.source != "topic" && !taken.contains_key(&it.name));
+            defaults.extend(usual.filter_map(|it| Some((it.name.clone(), it.value.clone()?))));
             left.extend(local.map(|it| (it.name.clone(), it.value.clone().unwrap_or_default())));
             if !left.is_empty() {
                 let left = list(left.iter().map(|(name, value)| format!("{name}={value}")));
@@ -143,7 +159,32 @@ fn read_first_batches(source: &mut Admin, topic: &Topic) -> Result<()> {
     Ok(())
 }
 
-fn of_target(local: &mut Admin, link: &Link, found: &[Topic]) -> Outcome<Vec<Finding>> {
+/// The source's defaults that would change a topic under the settings of a broker here.
+fn of_defaults(defaults: &BTreeMap<String, String>, own: &[Config]) -> Option<Finding> {
+    let own = own.iter().filter_map(|it| Some((it.name.as_str(), it.value.as_deref()?)));
+    let own = LogOverrides::from_broker(own).unwrap_or_default();
+    let effective = |topic: &LogOverrides| config::effective(topic, &own, &EngineLimits::default());
+    let differs = |(name, value): &(&String, &String)| {
+        let mut topic = LogOverrides::default();
+        config::parse(name, value).into_iter().for_each(|change| topic.apply(change));
+        effective(&topic) != effective(&LogOverrides::default())
+    };
+    let different = Vec::from_iter(
+        defaults.iter().filter(differs).map(|(name, value)| format!("{name}={value}")),
+    );
+    (!different.is_empty()).then(|| {
+        let text =
+            format!("mirrors get this cluster's defaults in place of these: {}", list(different));
+        finding(false, "defaults", text)
+    })
+}
+
+fn of_target(
+    local: &mut Admin,
+    link: &Link,
+    found: &[Topic],
+    own: &[Config],
+) -> Outcome<Vec<Finding>> {
     let cluster = local.cluster()?;
     if cluster.id == link.source {
         return Ok(vec![finding(true, "cluster", "the source has this cluster's id")]);
@@ -159,14 +200,8 @@ fn of_target(local: &mut Admin, link: &Link, found: &[Topic]) -> Outcome<Vec<Fin
     );
     let widest =
         found.iter().flat_map(|it| &it.partitions).map(|it| it.replicas.len()).max().unwrap_or(0);
-    let configs = cluster
-        .controller
-        .and_then(|id| local.configs(&Resource::Broker(id)).ok())
-        .unwrap_or_default();
-    let default = configs
-        .into_iter()
-        .find(|it| it.name == "default.replication.factor")
-        .and_then(|it| it.value?.parse().ok());
+    let default = own.iter().find(|it| it.name == "default.replication.factor");
+    let default = default.and_then(|it| it.value.as_ref()?.parse().ok());
     if let Some(default) = default.filter(|default: &usize| *default < widest) {
         let text = format!(
             "the source has up to {widest}, and mirrors get {default} without --replication-factor"

@@ -1,11 +1,12 @@
 //! `ringbolt link status`.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use coordinator::cluster::links::MirrorState;
 use serde_json::{Value, json};
 
-use crate::admin::{Admin, LinkStatus, MirrorStatus};
+use crate::admin::{Admin, FAILED, LinkStatus, MirrorStatus};
 use crate::cli::output::{or_dash, printable, progress, table};
 use crate::cli::{Connection, Outcome};
 use crate::units;
@@ -19,67 +20,105 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(super) struct Status {
     /// The link [default: a list of all]
     name: Option<String>,
-    /// First wait until each topic has reached the end that the source has now; a failed or paused one gives exit code 1
+    /// First wait until each topic has reached the end that the source has now; one that stays behind gives exit code 1
     #[arg(long, requires = "name")]
     wait: bool,
+    /// Wait for the other topics if some are blocked, failed or paused, and succeed without those
+    #[arg(long, requires = "wait")]
+    force: bool,
+    /// End the wait with exit code 1 when nothing has been copied for so long
+    #[arg(long, default_value = "2m", value_name = "DURATION", value_parser = units::parse_duration)]
+    stall_timeout: Duration,
 }
 
 impl Status {
     pub(super) fn run(self, connection: &Connection, admin: &mut Admin) -> Outcome {
         let Some(name) = &self.name else {
-            let all = admin.retry(Admin::links)?;
+            let all = admin.links_now("")?;
             return connection.show(&Vec::from_iter(all.iter().map(as_json)), list(&all));
         };
-        let status = if self.wait { wait(admin, name)? } else { admin.link(name)? };
+        let (status, failure) = match self.wait {
+            true => self.wait(admin, name)?,
+            false => (admin.link_now(name)?, None),
+        };
         connection.show(&as_json(&status), as_text(&status))?;
-        match halted(&status).filter(|_| self.wait) {
-            Some(mirror) => Err(format!("{} is {}", mirror.topic, mirror.state.word()).into()),
-            None if self.wait && is_unlisted(&status) => Err(format!("{name} is paused").into()),
-            None => Ok(()),
+        failure.map_or(Ok(()), |why| Err(why.into()))
+    }
+
+    /// Returns the last status, and the reason if the link has not caught up.
+    fn wait(&self, admin: &mut Admin, name: &str) -> Outcome<(LinkStatus, Option<String>)> {
+        let mut goals = Goals { begun_ms: units::now(), ends: BTreeMap::new() };
+        let (mut copied, mut copied_at) = (0, Instant::now());
+        progress("Copying", |bar| {
+            // Only a new look can end the wait: the source may have got topics since the last one.
+            let mut is_final = true;
+            loop {
+                let status = if is_final { admin.link_now(name)? } else { admin.link(name)? };
+                let is_done = goals.are_reached(&status);
+                let ends = status.read_only().flat_map(|it| &it.partitions).map(|it| it.end);
+                let ends = ends.fold(0, i64::saturating_add);
+                if ends > copied {
+                    (copied, copied_at) = (ends, Instant::now());
+                }
+                let reason = status.read_only().find_map(|it| it.reason.as_ref());
+                let reason = status.problems.first().or(reason).map_or("Copying", |it| it);
+                let failure = self.failure(&status, is_done).or_else(|| {
+                    let waited = units::duration(self.stall_timeout);
+                    (!is_done && copied_at.elapsed() >= self.stall_timeout)
+                        .then(|| format!("nothing was copied for {waited}: {reason}"))
+                });
+                let ends_now = is_done || failure.is_some();
+                if std::mem::replace(&mut is_final, ends_now) && ends_now {
+                    return Ok((status, failure));
+                }
+                let size = status.read_only().map(|it| it.size).fold(0, i64::saturating_add);
+                if let Some(lag) = status.lag() {
+                    bar.set_length(size.unsigned_abs());
+                    bar.set_position(size.saturating_sub(lag).max(0).unsigned_abs());
+                }
+                bar.set_message(printable(reason));
+                if !is_final {
+                    std::thread::sleep(PAUSE);
+                }
+            }
+        })
+    }
+
+    /// Why the wait fails now. Blocked topics let the others finish first.
+    fn failure(&self, status: &LinkStatus, is_done: bool) -> Option<String> {
+        let halted = status.read_only().find(|it| !it.state.is_copying());
+        match (halted.filter(|_| !self.force), status.blocked.first_key_value()) {
+            (Some(mirror), _) => Some(format!("{} is {}", mirror.topic, mirror.state.word())),
+            _ if status.is_paused() => Some(format!("{} is paused", status.name)),
+            (_, Some((topic, why))) if is_done && !self.force => Some(format!("{topic}: {why}")),
+            _ => None,
         }
     }
 }
 
-fn halted(status: &LinkStatus) -> Option<&MirrorStatus> {
-    status.read_only().find(|it| !it.state.is_copying())
+/// The ends that the source had when a wait began.
+struct Goals {
+    begun_ms: i64,
+    ends: BTreeMap<(String, i32), i64>,
 }
 
-/// Whether it waits for an entry in the brokers' allowlists. It may have no mirror that says so.
-fn is_unlisted(status: &LinkStatus) -> bool {
-    status.is_paused() && !status.link.paused
-}
-
-fn wait(admin: &mut Admin, name: &str) -> Outcome<LinkStatus> {
-    let (begun_ms, mut goals) = (units::now(), std::collections::BTreeMap::new());
-    progress("Copying", |bar| {
-        loop {
-            let status = admin.link(name)?;
-            let mut is_done = status.has_looked && status.problems.is_empty();
-            for mirror in status.read_only() {
-                is_done &= mirror.is_complete();
-                for it in &mirror.partitions {
-                    let key = (mirror.topic.clone(), it.partition);
-                    if let Some(end) = it.source_end.filter(|_| it.heard_ms >= Some(begun_ms)) {
-                        goals.entry(key.clone()).or_insert(end);
-                    }
-                    is_done &= goals.get(&key).is_some_and(|goal| it.end >= *goal);
+impl Goals {
+    /// Whether all mirrors that can copy have reached theirs.
+    fn are_reached(&mut self, status: &LinkStatus) -> bool {
+        let mut are_reached = status.has_looked && status.problems.is_empty();
+        let left_behind = status.left_behind();
+        for mirror in status.read_only().filter(|it| !left_behind.contains_key(&it.topic)) {
+            are_reached &= mirror.is_complete();
+            for it in &mirror.partitions {
+                let key = (mirror.topic.clone(), it.partition);
+                if let Some(end) = it.source_end.filter(|_| it.heard_ms >= Some(self.begun_ms)) {
+                    self.ends.entry(key.clone()).or_insert(end);
                 }
+                are_reached &= self.ends.get(&key).is_some_and(|goal| it.end >= *goal);
             }
-            if is_done || halted(&status).is_some() || is_unlisted(&status) {
-                return Ok(status);
-            }
-            let size = status.read_only().map(|it| it.size).fold(0, i64::saturating_add);
-            if let Some(lag) = status.lag() {
-                bar.set_length(size.unsigned_abs());
-                bar.set_position(size.saturating_sub(lag).max(0).unsigned_abs());
-            }
-            let reason = status.read_only().find_map(|it| it.reason.as_ref());
-            bar.set_message(printable(
-                status.problems.first().or(reason).map_or("Copying", |it| it),
-            ));
-            std::thread::sleep(PAUSE);
         }
-    })
+        are_reached
+    }
 }
 
 fn as_json(status: &LinkStatus) -> Value {
@@ -109,10 +148,11 @@ fn list(all: &[LinkStatus]) -> String {
             state(it).into(),
             units::count(it.read_only().count()),
             units::count(failed),
+            units::count(it.blocked.len()),
             or_dash(it.lag().map(units::count)),
         ]
     });
-    table(["LINK", "SOURCE", "STATE", ">MIRRORS", ">FAILED", ">LAG"], rows)
+    table(["LINK", "SOURCE", "STATE", ">MIRRORS", ">FAILED", ">BLOCKED", ">LAG"], rows)
 }
 
 fn bar(mirror: &MirrorStatus) -> String {
@@ -146,7 +186,8 @@ fn as_text(status: &LinkStatus) -> String {
             it.reason.clone().unwrap_or_default(),
         ]
     });
-    let blocked = status.blocked.iter().map(|(topic, why)| {
+    let blocked = status.blocked.iter().filter(|(topic, _)| status.mirror(topic).is_none());
+    let blocked = blocked.map(|(topic, why)| {
         [topic.clone(), "blocked".into(), "-".into(), "-".into(), "-".into(), why.clone()]
     });
     text += "\n\n";
@@ -160,7 +201,8 @@ fn as_text(status: &LinkStatus) -> String {
     if !status.copied_groups.is_empty() {
         let groups = status.copied_groups.iter();
         let rows = groups.map(|it| {
-            [it.group.clone(), it.state.clone(), units::count(it.behind), it.reason.clone()]
+            let behind = or_dash((it.state != FAILED).then(|| units::count(it.behind)));
+            [it.group.clone(), it.state.clone(), behind, it.reason.clone()]
         });
         text += &format!("\n\n{}", table(["GROUP", "STATE", ">BEHIND", "REASON"], rows));
     }

@@ -1,10 +1,11 @@
-//! `ringbolt link promote` and `failover`: the two ways in which a mirror becomes writable.
+//! `ringbolt link promote`, `failover` and `delete`: the ways in which a mirror becomes writable, and a link ends.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use coordinator::cluster::links::{Link, MirrorState};
 use coordinator::controller::Transition;
-use coordinator::link::QUIET;
+use coordinator::link::{Note, QUIET};
 use serde_json::{Value, json};
 
 use crate::admin::{self, Admin, LinkStatus, MirrorStatus};
@@ -56,6 +57,9 @@ pub(super) struct Promote {
     /// How long to wait for the last records and for open transactions; then the topics go on mirroring
     #[arg(long, default_value = "2m", value_name = "DURATION", value_parser = units::parse_duration)]
     wait: Duration,
+    /// Promote although a group still reads at the source, or --all leaves topics behind
+    #[arg(long)]
+    force: bool,
 }
 
 /// A topic, whether its promotion succeeds, and a remark.
@@ -64,15 +68,21 @@ type Row = (String, bool, String);
 impl Promote {
     pub(super) fn run(self, connection: &Connection, admin: &mut Admin) -> Outcome {
         let (name, is_dry) = (&self.choice.name, self.choice.dry_run);
-        let status = admin.link(name)?;
-        let chosen = self.choice.of(&status)?;
-        let rows = if is_dry {
+        let status = admin.link_now(name)?;
+        let mut chosen = self.choice.of(&status)?;
+        let left_behind = if self.choice.all { status.left_behind() } else { BTreeMap::new() };
+        chosen.retain(|it| !left_behind.contains_key(&it.topic));
+        let mut rows = if is_dry {
             // Leaders hear of the source at least twice a second.
             std::thread::sleep(QUIET);
-            let later = admin.link(name)?;
-            Vec::from_iter(
-                chosen.iter().map(|it| forecast(it, later.mirror(&it.topic).unwrap_or(it))),
-            )
+            let later = admin.link_now(name)?;
+            let readers = if self.force { BTreeMap::new() } else { readers(admin, &later)? };
+            Vec::from_iter(chosen.iter().map(|it| {
+                forecast(it, later.mirror(&it.topic).unwrap_or(it), readers.get(&it.topic))
+            }))
+        } else if !left_behind.is_empty() && !self.force {
+            let why = "other topics would stay behind; --force goes on without those";
+            Vec::from_iter(chosen.iter().map(|it| (it.topic.clone(), false, why.into())))
         } else {
             let topics = plural(chosen.len(), "topic");
             self.choice.confirm.ask(format!(
@@ -80,6 +90,8 @@ impl Promote {
             ))?;
             self.promote(admin, &chosen)?
         };
+        let excused = if self.force { left_behind.len() } else { 0 };
+        rows.extend(left_behind.into_iter().map(|(topic, why)| (topic, false, why)));
         let (yes, no) = if is_dry { ("ready", "not ready") } else { ("promoted", "not promoted") };
         let cells = rows.iter().map(|(topic, is_done, why)| {
             [topic.clone(), if *is_done { yes } else { no }.into(), why.clone()]
@@ -95,7 +107,11 @@ impl Promote {
             &json!({ "link": name, "dry_run": is_dry, "topics": Vec::from_iter(topics) }),
             text,
         )?;
-        match rows.iter().filter(|(_, is_done, _)| !is_done).count() {
+        match rows.iter().filter(|(_, is_done, _)| !is_done).count() - excused {
+            0 if self.choice.all && !self.force && (status.link.paused || !status.has_looked) => {
+                Err(format!("{name} does not look at the source, which may have more topics")
+                    .into())
+            }
             0 => Ok(()),
             left => Err(format!("{} {no}", plural(left, "topic")).into()),
         }
@@ -104,10 +120,12 @@ impl Promote {
     fn promote(&self, admin: &mut Admin, chosen: &[&MirrorStatus]) -> Outcome<Vec<Row>> {
         let name = &self.choice.name;
         let open = chosen.iter().filter(|it| !it.state.is_writable());
-        let begun = admin.move_mirrors(
-            name,
-            &Vec::from_iter(open.map(|it| Transition::new(&it.topic, MirrorState::Promoting))),
-        )?;
+        let reason = if self.force { Note::Forced.to_string() } else { String::new() };
+        let begin = |it: &&MirrorStatus| Transition {
+            reason: reason.clone(),
+            ..Transition::new(&it.topic, MirrorState::Promoting)
+        };
+        let begun = admin.move_mirrors(name, &Vec::from_iter(open.map(begin)))?;
         let refusal = |topic: &str| begun.get(topic).and_then(|it| it.as_ref().err());
         let (since, mut gave_up) = (Instant::now(), false);
         let status = progress("Promoting", |bar| -> Outcome<LinkStatus> {
@@ -116,8 +134,9 @@ impl Promote {
                 let pending =
                     chosen.iter().filter(|it| refusal(&it.topic).is_none()).filter_map(|before| {
                         let now = status.mirror(&before.topic)?;
-                        let is_stale =
-                            now.version == before.version && before.state == MirrorState::Mirroring;
+                        // The first copy may have ended meanwhile, which takes version 1.
+                        let is_stale = now.version <= before.version.max(1)
+                            && [before.state, now.state] == [MirrorState::Mirroring; 2];
                         (now.state == MirrorState::Promoting || is_stale).then_some(now)
                     });
                 let pending = Vec::from_iter(pending);
@@ -159,8 +178,23 @@ impl Promote {
     }
 }
 
-/// The outcome that a promotion would have, from two looks at the mirror.
-fn forecast(before: &MirrorStatus, now: &MirrorStatus) -> Row {
+/// For each topic that is still read at the source, one of the groups that do so.
+fn readers(admin: &mut Admin, status: &LinkStatus) -> Outcome<BTreeMap<String, String>> {
+    let active = status.copied_groups.iter().filter(|it| it.state == "active");
+    let active = Vec::from_iter(active.map(|it| it.group.clone()));
+    let mut readers = BTreeMap::new();
+    for (group, copied) in admin.group_offsets(&active, false, |_| true)? {
+        let topics = match copied {
+            Ok(offsets) => Vec::from_iter(offsets.into_keys().map(|id| id.topic)),
+            Err(_) => status.read_only().map(|it| it.topic.clone()).collect(),
+        };
+        readers.extend(topics.into_iter().map(|topic| (topic, group.clone())));
+    }
+    Ok(readers)
+}
+
+/// The outcome that a promotion would have, from two looks at the mirror. `reader` is a group that reads it at the source.
+fn forecast(before: &MirrorStatus, now: &MirrorStatus, reader: Option<&String>) -> Row {
     let ends = |it: &MirrorStatus| Vec::from_iter(it.partitions.iter().map(|it| it.source_end));
     let is_stuck = now.lag.is_none() || now.partitions.iter().any(|it| it.problem.is_some());
     let (is_ready, why) = if now.state.is_writable() {
@@ -171,6 +205,8 @@ fn forecast(before: &MirrorStatus, now: &MirrorStatus) -> Row {
         (false, now.reason.clone().unwrap_or_else(|| "the source has not answered yet".into()))
     } else if before.lag.is_some() && ends(before) != ends(now) {
         (false, "the source still takes writes: stop its producers first".into())
+    } else if let Some(group) = reader {
+        (false, format!("the group {group} still reads it at the source"))
     } else if now.lag > Some(0) {
         (true, format!("it would wait for {}", plural(now.lag.unwrap_or(0), "offset")))
     } else if now.open_transactions() > 0 {
@@ -196,6 +232,47 @@ fn wait_until_writable<'t>(
         std::thread::sleep(PAUSE);
     }
     Ok(())
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Delete {
+    /// The link
+    name: String,
+    /// Delete it although records stay behind at the source; mirrors that cannot copy are failed over
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+}
+
+impl Delete {
+    pub(super) fn run(self, connection: &Connection, admin: &mut Admin) -> Outcome {
+        let Delete { name, force, confirm } = self;
+        let status = admin.link_now(&name)?;
+        let left_behind = status.left_behind();
+        // Otherwise the controller refuses, and says why.
+        let is_deletable = status.read_only().all(|it| left_behind.contains_key(&it.topic));
+        if let Some((topic, why)) = left_behind.first_key_value().filter(|_| is_deletable && !force)
+        {
+            let count = plural(left_behind.len(), "topic");
+            return Err(format!(
+                "{count} would stay behind ({topic}: {why}); `ringbolt link status {name}` lists them, and \
+                 --force deletes the link anyway"
+            )
+            .into());
+        }
+        confirm.ask(format!("Delete the link {name}?"))?;
+        let halted = status.read_only().filter(|_| is_deletable);
+        let halted = halted.map(|it| Transition::new(&it.topic, MirrorState::FailedOver));
+        admin::all(admin.move_mirrors(&name, &Vec::from_iter(halted))?)?;
+        admin.delete_link(&name)?;
+        let mut text = format!("The link {name} is deleted. Its topics stay.");
+        let paused = status.link.paused.then_some("the link was paused");
+        if let Some(why) = status.problems.first().map(String::as_str).or(paused) {
+            text += &format!("\nThe source was not checked for later records: {}", printable(why));
+        }
+        connection.show(&json!({ "link": name }), text)
+    }
 }
 
 #[derive(clap::Args, Debug)]
