@@ -186,14 +186,17 @@ pub fn names_host(certificate: &[u8], host: &ServerName<'_>) -> Result<bool, Str
     let library = library()?;
     let certificate = Owned::certificate(library, certificate)?;
     // SAFETY: the address has this length.
-    let has_ip = |ip: &[u8]| unsafe { (library.X509_check_ip)(certificate.0, ip.as_ptr(), ip.len(), 0) };
+    let has_ip =
+        |ip: &[u8]| unsafe { (library.X509_check_ip)(certificate.0, ip.as_ptr(), ip.len(), 0) };
     let found = match host {
         ServerName::IpAddress(IpAddr::V4(ip)) => has_ip(ip.as_ref()),
         ServerName::IpAddress(IpAddr::V6(ip)) => has_ip(ip.as_ref()),
         ServerName::DnsName(name) => {
             let name = name.as_ref();
             // SAFETY: the name has this length. It is never empty, so OpenSSL looks for no terminator.
-            unsafe { (library.X509_check_host)(certificate.0, name.as_ptr(), name.len(), 0, null_mut()) }
+            unsafe {
+                (library.X509_check_host)(certificate.0, name.as_ptr(), name.len(), 0, null_mut())
+            }
         }
         _ => 0,
     };

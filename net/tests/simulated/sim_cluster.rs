@@ -8,6 +8,9 @@
 //! replicas (`sim_cluster/operator.rs`). On another third all listeners authenticate and authorize,
 //! and an intruder attacks them (`sim_cluster/identities.rs`, `sim_cluster/intruder.rs`).
 //!
+//! A test of its own adds a link from a second cluster, and share groups (`sim_cluster/link.rs`,
+//! `sim_cluster/share_worker.rs`).
+//!
 //! A single broker is a cluster of one, with a workload of its own (`sim_cluster/single.rs`).
 //!
 //! `scripts/sim --cluster --seed N` shows one seed, one line per event. `SEED` and `SEEDS` choose seeds.
@@ -46,6 +49,8 @@ mod isolation;
 mod ledger;
 #[path = "sim_cluster/line.rs"]
 mod line;
+#[path = "sim_cluster/link.rs"]
+mod link;
 #[path = "sim_cluster/lost_files.rs"]
 pub mod lost_files;
 #[path = "sim_cluster/machine.rs"]
@@ -60,8 +65,12 @@ mod oracle;
 mod producer;
 #[path = "sim_cluster/replacements.rs"]
 mod replacements;
+#[path = "sim_cluster/routes.rs"]
+mod routes;
 #[path = "sim_cluster/scenarios.rs"]
 mod scenarios;
+#[path = "sim_cluster/share_worker.rs"]
+mod share_worker;
 #[path = "sim_cluster/single.rs"]
 mod single;
 #[path = "sim_cluster/watcher.rs"]
@@ -99,6 +108,10 @@ pub struct Setup {
     identities: bool,
     /// A client deletes records. No seed draws that.
     deletions: bool,
+    /// A link copies from a second cluster, and a group moves over it. No seed draws that.
+    link: bool,
+    /// Share groups read the topics. No seed draws that.
+    shares: bool,
     /// So many controllers are replaced by empty nodes. No seed draws that.
     replacements: usize,
     /// Brokers have different numbers of shards, and another number after each start. No seed draws that.
@@ -171,6 +184,43 @@ fn a_cluster_keeps_its_promises() {
 fn deleted_records_stay_deleted() {
     let setup = Setup { deletions: true, ..Setup::default() };
     assert_mean(&run_seeds(setup, 6, &[49]), "deletions", 20.0, |run| Some(run.deletions));
+}
+
+fn with_link_and_shares() -> Setup {
+    let settings = &[
+        ("group.consumer.heartbeat.interval.ms", "500"),
+        ("group.consumer.min.heartbeat.interval.ms", "500"),
+        ("group.consumer.session.timeout.ms", "2000"),
+        ("group.consumer.min.session.timeout.ms", "2000"),
+        ("group.share.assignment.interval.ms", "100"),
+        ("group.share.delivery.count.limit", "10"),
+        ("group.share.record.lock.duration.ms", "2000"),
+        ("group.share.min.record.lock.duration.ms", "2000"),
+    ];
+    Setup { link: true, shares: true, settings, ..Setup::default() }
+}
+
+#[test]
+fn links_and_share_groups_keep_their_promises() {
+    let runs = run_seeds(with_link_and_shares(), 12, &[]);
+    assert_mean(&runs, "moves of a group", 2.0, |run| run.moves);
+    assert_mean(&runs, "records accepted", 30.0, |run| run.accepted);
+}
+
+#[test]
+fn link_and_share_mutants_are_caught() {
+    use coordinator::link::GroupMutant::*;
+    use net::broker::admission::share_session::ShareMutant::RotatesByEpoch;
+    fn catch<M: Copy + Debug + 'static>(mutant: M, invariant: &str) {
+        let run =
+            |seed, mutant| engine::mutants::with(mutant, || run(seed, with_link_and_shares()));
+        let how = seeds::catch(mutant, run);
+        assert!(how.starts_with(invariant), "{how}");
+    }
+    catch(HistoryEndsCopying, "GroupsSettle");
+    catch(ComparesCopyingOnly, "SyncedIsTrue");
+    catch(LateCopyRewinds, "CopiesNeverRewind");
+    catch(RotatesByEpoch, "PartitionsTakeTurns");
 }
 
 fn with_lost_files() -> Setup {

@@ -8,8 +8,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use engine::ids::TopicPartition;
+use engine::mutants::is_active;
 
 use crate::wire::ErrorCode;
+
+/// One bug of sessions. A test switches it on with [`engine::mutants::with`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ShareMutant {
+    /// A session's partitions rotate with its epoch, which acknowledgements advance too.
+    RotatesByEpoch,
+}
 
 /// A member of a share group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +44,9 @@ pub struct ShareSession {
 impl ShareSession {
     /// The index of the partition that a fetch asks first. Each one gets its turn.
     pub(crate) fn rotate(&mut self) -> usize {
+        if is_active(ShareMutant::RotatesByEpoch) {
+            self.rotation = self.next_epoch as usize;
+        }
         let first = self.rotation % self.partitions.len().max(1);
         self.rotation = first + 1;
         first

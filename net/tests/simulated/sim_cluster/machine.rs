@@ -35,8 +35,6 @@ pub const PEER_PORT: u16 = 9093;
 pub const CONTROL_PORT: u16 = 9090;
 /// Shards of each broker in a cluster of several, unless they are uneven.
 const SHARDS: usize = 2;
-/// The cluster's name.
-const CLUSTER: &str = "simulated";
 
 /// A node's role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,6 +59,8 @@ impl Role {
 /// Numbers that are the same for all nodes of a run.
 #[derive(Clone, Debug)]
 pub struct Numbers {
+    /// The cluster's id.
+    pub cluster: &'static str,
     session: Duration,
     heartbeat: Duration,
     election: Duration,
@@ -87,6 +87,7 @@ impl Numbers {
     pub fn draw(random: &Random, groups: Option<GroupNumbers>, mutant: Option<Mutant>) -> Numbers {
         let millis = |low, high| Duration::from_millis(random.between(low, high));
         Numbers {
+            cluster: "simulated",
             session: millis(400, 900),
             heartbeat: millis(80, 150),
             election: millis(150, 300),
@@ -194,7 +195,7 @@ impl Machine {
         let mut settings = vec![
             ("node.id", self.id.to_string()),
             ("process.roles", roles.to_owned()),
-            ("cluster.id", CLUSTER.to_owned()),
+            ("cluster.id", self.numbers.cluster.to_owned()),
             ("controller.quorum.voters", voters.join(",")),
             ("controller.listener.names", "CONTROLLER".to_owned()),
             ("listeners", listeners.join(",")),
@@ -232,7 +233,8 @@ impl Machine {
     /// The options of the node's process.
     pub fn options(&self) -> Options {
         let numbers = &self.numbers;
-        let mut options = Options::new(self.resolved(), ClusterId::new(CLUSTER), self.shards());
+        let mut options =
+            Options::new(self.resolved(), ClusterId::new(numbers.cluster), self.shards());
         options.security = Arc::new(Security::load(&options.broker.security).expect("no files"));
         options.bounds.span_bytes_min = 1;
         if let Some(mutant) = numbers.mutant {

@@ -75,6 +75,16 @@ pub enum Invariant {
     /// A client without ACLs is denied every write, read and deletion, by every node at any time.
     /// So is a write under the producer id of another user.
     IntruderIsDenied,
+    /// A mirror serves the bytes of its source.
+    MirrorEqualsSource,
+    /// A group that moves when its link says `synced` goes on exactly where it has stopped.
+    SyncedIsTrue,
+    /// A link takes back no offset that a consumer has committed.
+    CopiesNeverRewind,
+    /// In a share group: a broker that has confirmed a record's acceptance does not deliver it again.
+    AcceptedStaysAccepted,
+    /// In a share group: each partition of a session with a backlog gets its turn.
+    PartitionsTakeTurns,
 }
 
 /// A broken promise.

@@ -31,10 +31,12 @@ use super::identities::{NODE, connector, user_of};
 use super::intruder::Intruder;
 use super::ledger::Ledger;
 use super::line::{Client, Come, gone};
+use super::link::Link;
 use super::machine::{CLIENT_PORT, CONTROL_PORT, Machine, Numbers, Role};
 use super::operator::{self, Operator};
 use super::oracle::{Broken, Invariant, Kept, Oracle, Place, broken};
 use super::producer::produce;
+use super::share_worker::Shares;
 use super::single::Limits;
 use super::watcher::{Registry, is_whole, watch};
 
@@ -65,6 +67,7 @@ const COPY_STREAM: u64 = 1_001;
 /// The same for the operator.
 const OPERATOR_STREAM: u64 = 2_000;
 const DELETER_STREAM: u64 = 2_001;
+const LINK_STREAM: u64 = 2_100;
 /// The same for whether the listeners authenticate.
 const IDENTITY_STREAM: u64 = 3_175;
 /// Within so long of virtual time everything is acknowledged when all is well again.
@@ -88,6 +91,10 @@ pub struct Summary {
     pub denied: Option<u64>,
     /// Acknowledged DeleteRecords requests.
     pub deletions: u64,
+    /// How often a group has moved over a link.
+    pub moves: Option<u64>,
+    /// Records that a share group has accepted.
+    pub accepted: Option<u64>,
 }
 
 /// The summary of a run's groups.
@@ -114,6 +121,8 @@ pub struct World {
     created: Rc<RefCell<BTreeMap<String, TopicId>>>,
     groups: Option<Groups>,
     copies: Option<Copies>,
+    link: Option<Link>,
+    shares: Option<Shares>,
     /// The client that changes settings, where there is one.
     pub operator: Option<Operator>,
     /// The client that deletes records of the operator's topic, and how often that was acknowledged.
@@ -158,6 +167,8 @@ pub fn run_world(world: World, setup: Setup) -> Result<Summary, String> {
         groups: world.groups.as_ref().map(Groups::summary),
         copied: world.copies.as_ref().map(|copies| copies.copied.get()),
         deletions: world.deletions.get(),
+        moves: world.link.as_ref().map(|link| link.moves.value()),
+        accepted: world.shares.as_ref().map(Shares::accepted),
         denied: world.intruder.as_ref().map(|intruder| intruder.denied.get()),
     })
 }
@@ -226,6 +237,8 @@ impl World {
             created: Rc::default(),
             groups,
             copies: copies.then(|| Copies::new(|| sim.node())),
+            link: setup.link.then(|| Link::new(|| sim.node(), &sim.workload(LINK_STREAM))),
+            shares: setup.shares.then(|| Shares::new(sim.node())),
             operator: None,
             deleter: None,
             deletions: Cell::new(0),
@@ -310,6 +323,12 @@ impl World {
             self.create(&admin, operator::TOPIC, operator::PARTITIONS).await?;
         }
         let (produced, calm, finish) = (Watch::new(0), Watch::new(0), Watch::new(0));
+        if let Some(link) = &self.link {
+            Box::pin(link.begin(self, &calm)).await?;
+        }
+        if let Some(shares) = &self.shares {
+            Box::pin(shares.begin(self, &finish)).await?;
+        }
         for number in 0..PRODUCERS {
             let is_idempotent = number < PRODUCERS / 2;
             let name = format!("{}-{number}", if is_idempotent { "sure" } else { "plain" });
@@ -400,6 +419,13 @@ impl World {
         }
         if let Some(copies) = &self.copies {
             copies.settle(self).await?;
+        }
+        if let Some(shares) = &self.shares {
+            Box::pin(shares.settle(self)).await?;
+        }
+        if let Some(link) = &self.link {
+            Box::pin(link.settle(self)).await?;
+            self.in_sync().await?;
         }
         Ok(())
     }
