@@ -4,7 +4,7 @@
 //! others. rustls alone would let each certificate of the store do that, so a client whose own certificate
 //! is there could sign one for a super user.
 //!
-//! rustls verifies a chain, and what it finds invalid stays refused. What it does not support goes to [`libcrypto`]:
+//! rustls verifies a chain, and what it finds invalid stays refused. A chain that it does not support goes to [`libcrypto`]:
 //! version 1, `CA:TRUE`, a host name only in the CN, and the errors of [`is_unsupported`].
 
 use std::collections::BTreeSet;

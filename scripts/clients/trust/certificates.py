@@ -129,8 +129,8 @@ def trial_company_certificates() -> Iterator[str]:
     elsewhere = issue("policy-elsewhere", "certificatePolicies=critical,2.999.1\nsubjectAltName=DNS:other,IP:127.0.0.9")
     servers = peers | {"ELSEWHERE": (elsewhere, False)}
     settings = {f"listener.name.{name.lower()}.ssl.keystore.location": identity for name, (identity, _) in servers.items()}
-    settings |= {"shards": 1, "listener.name.client.ssl.client.auth": "required"}
-    node = Node("company", dict.fromkeys(["CLIENT", *servers], "SSL"), settings).start().ready()
+    usual = {"shards": 1, "listener.name.client.ssl.client.auth": "required"}
+    node = Node("company", dict.fromkeys(["CLIENT", *servers], "SSL"), settings | usual).start().ready()
     for name, (identity, is_valid) in peers.items():
         got = outcome(lambda context: node.connect(context=context).produce("t"), tls(identity))
         equal((name, got), (name, TOPIC_DENIED if is_valid else CLOSED))

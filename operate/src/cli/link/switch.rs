@@ -261,10 +261,14 @@ impl Delete {
             )
             .into());
         }
-        confirm.ask(format!("Delete the link {name}?"))?;
         let halted = status.read_only().filter(|_| is_deletable);
-        let halted = halted.map(|it| Transition::new(&it.topic, MirrorState::FailedOver));
-        admin::all(admin.move_mirrors(&name, &Vec::from_iter(halted))?)?;
+        let halted =
+            Vec::from_iter(halted.map(|it| Transition::new(&it.topic, MirrorState::FailedOver)));
+        confirm.ask(match halted.len() {
+            0 => format!("Delete the link {name}?"),
+            count => format!("Fail over {}, and delete the link {name}?", plural(count, "mirror")),
+        })?;
+        admin::all(admin.move_mirrors(&name, &halted)?)?;
         admin.delete_link(&name)?;
         let mut text = format!("The link {name} is deleted. Its topics stay.");
         let paused = status.link.paused.then_some("the link was paused");
