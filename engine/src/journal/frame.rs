@@ -15,7 +15,7 @@
 use zerocopy::byteorder::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::crc::{crc32c, crc32c_append, crc32c_combine};
+use crate::crc::crc32c;
 use crate::ids::Offset;
 
 /// "RBjh", the first word of the header.
@@ -157,34 +157,9 @@ struct RawHead {
 /// Where the checksum begins to cover a frame.
 const COVERED_FROM: usize = 8;
 
-/// The checksum of a frame's first entries. It is taken while they are in the processor's cache, and while the device is
-/// busy with the frame before.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Summed {
-    len: usize,
-    crc: u32,
-}
-
-impl Summed {
-    /// Fewer bytes are not worth a step of their own.
-    const STEP_BYTES: usize = 32 << 10;
-
-    /// Catches up with a frame as far as it is filled, if that is worth it.
-    pub fn follow(&mut self, filled: &[u8]) {
-        let entries = &filled[HEAD_BYTES..];
-        if entries.len() - self.len >= Summed::STEP_BYTES {
-            *self = Summed { len: entries.len(), crc: self.crc_of(entries) };
-        }
-    }
-
-    fn crc_of(self, entries: &[u8]) -> u32 {
-        crc32c_append(self.crc, &entries[self.len..])
-    }
-}
-
 impl Head {
     /// Completes a frame whose entries follow the first [`HEAD_BYTES`].
-    pub fn seal(self, frame: &mut [u8], summed: Summed) {
+    pub fn seal(self, frame: &mut [u8]) {
         let raw = RawHead {
             magic: FRAME_MAGIC.into(),
             crc: 0.into(),
@@ -194,12 +169,7 @@ impl Head {
             len: self.len.into(),
         };
         frame[..HEAD_BYTES].copy_from_slice(raw.as_bytes());
-        let crc = if summed.len == 0 {
-            crc32c(&frame[COVERED_FROM..self.size()])
-        } else {
-            let entries = summed.crc_of(&frame[HEAD_BYTES..self.size()]);
-            crc32c_combine(crc32c(&frame[COVERED_FROM..HEAD_BYTES]), entries, self.len)
-        };
+        let crc = crc32c(&frame[COVERED_FROM..HEAD_BYTES + self.len as usize]);
         frame[4..COVERED_FROM].copy_from_slice(&crc.to_le_bytes());
     }
 
@@ -329,7 +299,7 @@ mod tests {
         at += entry_bytes("t/0", 3);
         at += begin_entry(&mut frame[at..], "t/11", &forget, 0);
         let head = Head { session: 5, number: 3, live_from: 2, len: (at - HEAD_BYTES) as u32 };
-        head.seal(&mut frame, Summed::default());
+        head.seal(&mut frame);
         assert_eq!(Head::peek(&frame), Some(head));
         let body = head.body(&frame).unwrap();
         assert_eq!(entries(body).collect::<Vec<_>>(), [("t/0", put), ("t/11", forget)]);
@@ -339,18 +309,6 @@ mod tests {
             let whole = Head::peek(&torn).and_then(|head| head.body(&torn).map(drop));
             assert_eq!(whole, None, "flipped bit in byte {byte}");
         }
-    }
-
-    #[test]
-    fn a_checksum_that_has_followed_the_frame_is_the_same() {
-        let mut frame = Vec::from_iter((0..200_000u32).map(|at| (at % 251) as u8));
-        let mut summed = Summed::default();
-        (HEAD_BYTES..frame.len()).step_by(9_001).for_each(|used| summed.follow(&frame[..used]));
-        assert!(summed.len > 150_000);
-        let len = (frame.len() - HEAD_BYTES) as u32;
-        let head = Head { session: 5, number: 3, live_from: 2, len };
-        head.seal(&mut frame, summed);
-        assert!(head.body(&frame).is_some());
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures_lite::future;
 
-use super::frame::{Entry, HEAD_BYTES, Head, Kind, Summed, begin_entry, entry_bytes};
+use super::frame::{Entry, HEAD_BYTES, Head, Kind, begin_entry, entry_bytes};
 use super::header::{HeaderFile, insist};
 use super::parts::{self, Parts};
 use super::{At, Backlog, Limits, Place, Sizes, checkpointer};
@@ -70,7 +70,6 @@ struct Frame<E: Env> {
     number: u64,
     memory: Arena,
     used: usize,
-    summed: Summed,
     /// The log positions that it reaches.
     marks: Vec<(Rc<Place<E>>, Mark)>,
     /// It survives a power cut, even in the buffered log.
@@ -252,7 +251,6 @@ impl<E: Env> Wal<E> {
                 number: frames.count,
                 memory,
                 used: HEAD_BYTES,
-                summed: Summed::default(),
                 marks: Vec::new(),
                 is_synced: self.kind == Kind::Synced,
             });
@@ -271,7 +269,6 @@ impl<E: Env> Wal<E> {
         }
         assert_eq!(filled, total, "the parts have the entry's length");
         frame.used += total;
-        frame.summed.follow(&frame.memory.bytes_mut()[..frame.used]);
         self.backlog.add(total);
         self.wanted.raise(frame.number);
         Ok(frame)
@@ -322,7 +319,7 @@ impl<E: Env> Wal<E> {
         };
         let bytes = frame.memory.bytes_mut();
         bytes[frame.used..len].fill(0);
-        head.seal(bytes, frame.summed);
+        head.seal(bytes);
         let bytes = frame.memory.slice(len);
         let write = async || match frame.is_synced && !self.has(Mutant::SkipSync) {
             true => file.write_synced(bytes.clone(), pos).await.map(drop),

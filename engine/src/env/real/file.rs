@@ -32,10 +32,6 @@ const DETOUR: Duration = Duration::from_secs(5);
 /// one began within this time and has completed: the queue has just had room.
 const INLINE_WITHIN: Duration = Duration::from_millis(20);
 
-/// The flush of a direct write with `RWF_DSYNC` is issued by a kernel thread that is bound to the interrupt's core, where it
-/// may wait for a whole time slice while the device idles. So from this size on, a synced write is a write and a flush.
-const FLUSHED_APART_BYTES_MIN: usize = 512 << 10;
-
 /// Write-backs that a shard starts on a device at a time. Further bytes wait for the next step.
 const WRITE_BACKS_MAX: usize = 2;
 
@@ -272,20 +268,15 @@ impl env::File for RealFile {
     where
         B: Deref<Target = [u8]> + Send + 'static,
     {
-        let is_flushed_apart = self.is_direct.get() && bytes.len() >= FLUSHED_APART_BYTES_MIN;
-        let flags = if is_flushed_apart { 0 } else { libc::RWF_DSYNC };
         let mut parts = vec![bytes];
         let mut done = 0;
         // A short write goes on, so that its reason comes out.
         while done < parts[0].len() {
-            match self.write_once(parts, done, pos + done as u64, flags, None).await {
+            match self.write_once(parts, done, pos + done as u64, libc::RWF_DSYNC, None).await {
                 Ok((0, _)) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok((written, back)) => (done, parts) = (done + written, back),
                 Err(error) => return Err(self.on_lost_write(error).await),
             }
-        }
-        if is_flushed_apart {
-            self.flush(None).await?;
         }
         Ok(parts.remove(0))
     }

@@ -15,8 +15,7 @@ fn frame(number: u64, live_from: u64) -> Vec<u8> {
     let put = Entry::Put { segment: Offset::ZERO, pos: number, end: Offset::new(1), bytes: &[] };
     let at = HEAD_BYTES + begin_entry(&mut frame[HEAD_BYTES..], "t", &put, 1);
     frame[at] = number as u8;
-    Head { session: 7, number, live_from, len: entry_bytes("t", 1) as u32 }
-        .seal(&mut frame, Default::default());
+    Head { session: 7, number, live_from, len: entry_bytes("t", 1) as u32 }.seal(&mut frame);
     frame
 }
 

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use super::cases::{Flip, Missing, Rest};
 use crate::batch::{HEADER_BYTES, Header, MAGIC};
-use crate::crc::{POLYNOMIAL, crc32c_append};
+use crate::crc::crc32c_append;
 use crate::env::{Env, File};
 use crate::ids::Offset;
 use crate::log::holes::Holes;
@@ -25,6 +25,8 @@ const CRC_AT: usize = 17;
 const COVERED_FROM: u64 = 21;
 /// Bytes of a batch that its length field does not count.
 const UNCOUNTED_BYTES: u32 = 12;
+/// The polynomial of CRC-32C, bits reversed.
+const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// A segment that has no whole batch at `pos`.
 pub(super) struct Suspect<'a, E: Env> {
