@@ -32,6 +32,7 @@ mod compress;
 mod prune;
 mod read;
 mod records;
+mod reused;
 
 pub use build::{BatchBuilder, BatchFull, EndMarker, Marker, NewRecord, RecordHeader};
 pub use check::{

@@ -287,6 +287,11 @@ impl<E: Env> Journal<E> {
         self.0.backlog.is_mostly_dirty(self.0.limits.waiting_bytes_max / 4)
     }
 
+    /// About the bytes of a recent synced write.
+    pub(crate) fn frame_bytes(&self) -> u64 {
+        self.wal(Kind::Synced).frame_bytes.get() as u64
+    }
+
     /// A file of its volume that is always open.
     pub(crate) fn file(&self) -> &E::File {
         self.0.header.file()

@@ -75,6 +75,7 @@ pub mod ids;
 pub mod journal;
 pub mod log;
 pub mod mutants;
+pub mod prefetch;
 pub mod producers;
 pub mod segment;
 pub mod store;

@@ -18,7 +18,8 @@
 //! [`transactions`], `cursor` (walking a file), `files` (which stay open), [`recovery`] (open after a crash),
 //! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
 //! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
-//! on purpose), `aside` (long work on other threads), `permits` (few logs flush at once).
+//! on purpose), `aside` (long work on other threads), `permits` (few logs flush at once), `observer` (calls to the
+//! log's owner), `prefetch` (the memory of the hot paths).
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -60,7 +61,9 @@ mod disk;
 mod files;
 mod holes;
 mod index_file;
+mod observer;
 mod permits;
+mod prefetch;
 mod segment_writer;
 mod swap;
 mod syncs;
@@ -72,6 +75,7 @@ pub use aside::Aside;
 pub use compact::{Cleaner, CompactError, Compacted};
 pub use disk::{Disk, Volume};
 pub use mutant::Mutant;
+pub use observer::Observer;
 pub use read::{Chunk, Limit, ReadError};
 pub use recovery::{OpenError, Recovered};
 pub use replicated::ReplicateError;
@@ -256,6 +260,7 @@ pub(crate) struct Inner<E: Env> {
     pub claim: RefCell<Option<Claim<E>>>,
     /// Tracks the tasks that work for this log.
     pub gate: Gate,
+    pub observer: RefCell<Option<Weak<dyn Observer>>>,
     /// A handle for those tasks.
     pub me: Weak<Inner<E>>,
 }
@@ -451,6 +456,7 @@ impl<E: Env> Log<E> {
         }
         if let Some(producer) = batch.producer()
             && !batch.attributes().is_control()
+            && !state.producers.knows(producer.id)
             && !state.producers.has_room_for(producer.id, self.0.env.wall())
         {
             return Err(AppendError::TooManyProducers);
@@ -507,6 +513,15 @@ impl<E: Env> Log<E> {
             Durability::Synced => state.synced.clone(),
             _ => state.written.clone(),
         }
+    }
+
+    /// Its value.
+    pub fn durable_end(&self) -> Offset {
+        let state = self.0.state.borrow();
+        Offset::new(match state.required() {
+            Durability::Synced => state.synced.value(),
+            Durability::Written => state.written.value(),
+        })
     }
 
     /// The configuration in force.

@@ -299,6 +299,19 @@ impl Producers {
         self.entries.len()
     }
 
+    /// Loads the roots of its trees, or one depth further the first window: see [`crate::prefetch`].
+    #[inline]
+    pub(crate) fn prefetch(&self, is_deeper: bool) {
+        match self.entries.first_key_value() {
+            Some((_, entry)) if is_deeper => crate::prefetch::value(&*entry.window.batches),
+            Some((_, entry)) => {
+                crate::prefetch::value(entry);
+                self.idle.first().into_iter().for_each(crate::prefetch::value);
+            }
+            None => {}
+        }
+    }
+
     /// Whether this producer is remembered.
     pub fn knows(&self, id: ProducerId) -> bool {
         self.entries.contains_key(&id)

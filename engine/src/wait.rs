@@ -12,9 +12,11 @@ use std::task::{Poll, Waker};
 use crate::env::{Env, Queue};
 
 mod semaphore;
+mod subscription;
 mod waiters;
 
 pub use semaphore::{FairSemaphore, Permit};
+pub use subscription::Subscription;
 use waiters::Waiters;
 
 /// A number that only rises, and the tasks that wait for it to reach theirs.
@@ -43,18 +45,28 @@ impl Watch {
         watch
     }
 
+    /// Begins to [load](crate::prefetch) it.
+    #[inline]
+    pub fn prefetch(&self) {
+        crate::prefetch::counted(Rc::as_ptr(&self.0));
+    }
+
     /// The current value.
+    #[inline]
     pub fn value(&self) -> u64 {
         self.0.value.get()
     }
 
     /// Raises the value and wakes the tasks that waited for `value`; lower values change nothing.
+    #[inline]
     pub fn raise(&self, value: u64) {
         if value <= self.0.value.get() {
             return;
         }
         self.0.value.set(value);
-        self.wake_reached(value);
+        if self.is_awaited() {
+            self.wake_reached(value);
+        }
     }
 
     fn wake_reached(&self, value: u64) {
@@ -79,6 +91,7 @@ impl Watch {
     }
 
     /// Whether any task waits for the value to rise.
+    #[inline]
     pub fn is_awaited(&self) -> bool {
         !self.0.waiters.borrow().is_empty()
     }

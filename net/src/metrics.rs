@@ -161,7 +161,7 @@ impl ShardMetrics {
     /// Records the duration of a request stage of this API.
     pub fn took(&self, api: i16, stage: Stage, time: Duration) {
         // APIs between nodes are not counted.
-        if let Ok(at) = APIS.binary_search_by_key(&api, |api| api.key) {
+        if let Some(at) = crate::wire::apis::position(api) {
             self.requests[at][stage as usize].note(time);
         }
     }

@@ -28,6 +28,7 @@ use crate::wire::{Encoded, ErrorCode, Records, encode_request};
 
 pub mod follower;
 pub mod leader;
+mod reads;
 
 /// The version of Fetch that brokers speak with each other.
 pub const VERSION: i16 = 18;

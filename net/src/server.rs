@@ -36,7 +36,7 @@ use futures_lite::{FutureExt, future};
 use security::Principal;
 
 use crate::api::context::{Client, Listener, Policy};
-use crate::api::fetch::KeptTail;
+use crate::api::fetch::KeptView;
 use crate::api::refusals::Refusals;
 use crate::broker::admission::Counted;
 use crate::broker::queues::{Place, Work};
@@ -97,7 +97,7 @@ pub(crate) struct Connection<E: NetEnv> {
     /// The follower's stream, if the peer is a follower.
     follower: RefCell<Option<Rc<Session<E>>>>,
     /// The partitions that its consumer watches.
-    tail: KeptTail<E>,
+    view: KeptView<E>,
     /// The memory that this connection holds on its shard.
     account: Arc<Account>,
     /// Raised to 1 when the client has disconnected, which ends all waits on its behalf.
@@ -177,7 +177,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         answered: Watch::new(0),
         last_other: Cell::new(0),
         follower: RefCell::new(None),
-        tail: KeptTail::default(),
+        view: KeptView::default(),
         account,
         left: Watch::new(0),
         times: Times::new(shard.env().now()),
@@ -301,7 +301,7 @@ impl<E: NetEnv> Connection<E> {
                     Box::pin(self.start(&authentication, &valid)).await?
                 }
             };
-            drop(frame);
+            self.shard.0.spare.keep(frame);
             let count = self.started.value();
             // The first request is always counted: it shows whether the peer is a follower.
             if count > 0 && count == self.answered.value() && inbox.is_empty() && started.is_ready()
@@ -368,6 +368,7 @@ impl<E: NetEnv> Connection<E> {
             if growth > 0 && overdraft.is_none() && !self.has_room(growth) {
                 overdraft = Box::pin(self.wait_for_room(growth)).await?;
             }
+            inbox.reuse(&self.shard.0.spare);
             self.receiving.step(!inbox.is_empty());
             let read = self.unless_stopping(self.channel.receive(inbox)).await?;
             self.receiving.step(false);

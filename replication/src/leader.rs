@@ -485,7 +485,10 @@ impl Leader {
         let proposed = self.proposal.iter().flat_map(|proposal| proposal.members());
         let proposed = proposed.filter(|_| !self.config.has(Mutant::IgnoreMaximalIsr));
         let maximal = self.isr.iter().copied().chain(proposed);
-        let committed = maximal.map(|id| self.promise_of(id)).min().expect("never empty");
+        let committed = match self.isr.len() == 1 && self.proposal.is_none() {
+            true => self.durable_end,
+            false => maximal.map(|id| self.promise_of(id)).min().expect("never empty"),
+        };
         let rises = committed > self.high_watermark;
         self.high_watermark = self.high_watermark.max(committed);
         rises

@@ -1,7 +1,7 @@
 //! The driver that joins a log with this broker's replication role: appends, tickets, the high
 //! watermark, reads below it, and both ends of replication. It and its submodules are the only
 //! async part of this crate: [`ticket`] (producers wait on these), [`replicate`] (from leader to
-//! follower), [`notices`] (partitions with something to send).
+//! follower), [`notices`] (partitions with something to send), `durable` (the log's calls).
 //!
 //! Role changes and truncations take turns. Everything else is synchronous between two checks of
 //! the role.
@@ -11,17 +11,16 @@ use std::rc::Rc;
 
 use engine::batch::{Checked, Producer};
 use engine::config::LogConfig;
-use engine::env::{Env, Queue};
+use engine::env::{Env, Slice};
 use engine::epochs::EpochEnd;
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
 use engine::log::retention::DeleteError;
 use engine::log::{
     AppendError, Appended, Chunk, Cleaner, CompactError, Compacted, Limit, Log, Span,
 };
-use engine::log::{ReadError, Timed};
+use engine::log::{Observer, ReadError, Timed};
 use engine::time::{Instant, Timestamp};
 use engine::wait::Watch;
-use futures_lite::future;
 
 use crate::config::ReplicationConfig;
 use crate::divergence::View;
@@ -30,9 +29,11 @@ use crate::messages::{AlterIsr, IsrAnswer};
 use crate::mutant::Mutant;
 use crate::role::{Assignment, Change, PartitionEpoch, Replica};
 
+mod durable;
 pub mod mirroring;
 mod newcomers;
 pub mod notices;
+mod prefetch;
 pub mod replicate;
 pub mod ticket;
 pub mod transactions;
@@ -79,10 +80,10 @@ struct Inner<E: Env> {
     is_paused: Cell<bool>,
     /// Damage was found in the log when it was read for a replica, or truncated.
     is_damaged: Cell<bool>,
-    /// A task is following the log's durable end.
-    following: Cell<bool>,
-    /// Raised at each change of the configuration.
-    configured: Watch,
+    /// Some batches are not durable yet.
+    awaits_durable: Cell<bool>,
+    /// It is among the [timed](Notices::take_timed) partitions.
+    is_timed: Cell<bool>,
     /// An earlier `min.insync.replicas` still holds below this version of the partition.
     earlier_minimum: Cell<(usize, PartitionEpoch)>,
     deletions: Watch,
@@ -129,7 +130,7 @@ impl<E: Env> Partition<E> {
         let replica = Replica::new(me, config, log.committed());
         let high_watermark = Watch::new(replica.high_watermark().value());
         let stable = Watch::new(log.last_stable(replica.high_watermark()).value());
-        Partition(Rc::new(Inner {
+        let inner = Rc::new(Inner {
             env: env.clone(),
             log,
             replica: replica.into(),
@@ -140,8 +141,8 @@ impl<E: Env> Partition<E> {
             misplaced: Cell::new(false),
             is_paused: Cell::new(false),
             is_damaged: Cell::new(false),
-            following: Cell::new(false),
-            configured: Watch::new(0),
+            awaits_durable: Cell::new(false),
+            is_timed: Cell::new(false),
             earlier_minimum: Cell::default(),
             deletions: Watch::new(0),
             wanted_start: Cell::new(None),
@@ -151,7 +152,9 @@ impl<E: Env> Partition<E> {
             verifications: RefCell::default(),
             turn: Turn::default(),
             notices: notices.clone(),
-        }))
+        });
+        inner.log.observe(Rc::<Inner<E>>::downgrade(&inner));
+        Partition(inner)
     }
 
     /// Leads an opened log in `epoch`, with `isr` (this broker included) as the full replica set.
@@ -260,7 +263,11 @@ impl<E: Env> Partition<E> {
         let end = partition.log.end();
         // An append does not move the high watermark, so there is no task to wake.
         if let Some(leader) = partition.replica.borrow_mut().leader_mut() {
-            leader.on_append(end, partition.env.now());
+            let has_followers = leader.has_followers();
+            leader.on_append(end, if has_followers { partition.env.now() } else { Instant::ZERO });
+            if has_followers {
+                partition.set_timed();
+            }
         }
         let all = acks == Acks::All;
         if acks == Acks::Leader {
@@ -275,7 +282,7 @@ impl<E: Env> Partition<E> {
             latest: partition.latest.borrow().clone(),
             all,
         });
-        partition.start_following();
+        partition.await_durable();
         Ok(Ticket { appended, log_start: partition.log.start(), reach })
     }
 
@@ -290,14 +297,14 @@ impl<E: Env> Partition<E> {
     /// more uncommitted records.
     pub fn is_too_far_ahead(&self) -> bool {
         let is_followed = || self.admits(Acks::All).is_ok();
-        self.0.log.free_bytes().is_some_and(|free| !self.0.uncommitted.fits(free, is_followed))
-            && self.may_run_ahead()
+        self.may_run_ahead()
+            && self.0.log.free_bytes().is_some_and(|it| !self.0.uncommitted.fits(it, is_followed))
     }
 
     /// Whether its uncommitted bytes count. Coordinators may use the reserve, and wait for each commit.
     fn may_run_ahead(&self) -> bool {
-        self.0.log.config().reserve_percent == 100
-            && self.0.replica.borrow().leader().is_some_and(Leader::has_followers)
+        self.0.replica.borrow().leader().is_some_and(Leader::has_followers)
+            && self.0.log.config().reserve_percent == 100
     }
 
     /// The underlying log.
@@ -399,6 +406,23 @@ impl<E: Env> Partition<E> {
         self.0.log.read(from, limit).await
     }
 
+    /// Gives `take` those batches if the cache has them, and none is of a transaction that the consumer may have to
+    /// skip. Returns the offset for the next read, or `None` if [`Partition::read`] is needed.
+    pub fn read_cached(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        isolation: Isolation,
+        take: impl FnMut(Slice),
+    ) -> Option<Offset> {
+        let has_transactions =
+            || self.0.log.with_producers(|all| all.transactions_since().is_some());
+        if isolation == Isolation::Committed && has_transactions() {
+            return None;
+        }
+        self.0.log.read_cached(from, self.limit(bytes_max, false, isolation), take)
+    }
+
     /// The same batches without a copy, where the log can give them so ([`Log::span`]). Batches of
     /// transactions are not among them for [`Isolation::Committed`]: their headers say which were aborted.
     pub async fn span(&self, from: Offset, bytes_max: usize, isolation: Isolation) -> Option<Span> {
@@ -486,9 +510,10 @@ impl<E: Env> Partition<E> {
     pub fn configure(&self, config: Rc<LogConfig>) {
         self.0.log.configure(config);
         let min_in_sync = self.0.min_in_sync(self.partition_epoch());
-        self.0.configured.raise(self.0.configured.value() + 1);
         self.0.lead_with(|leader| leader.set_min_in_sync(min_in_sync));
-        self.0.start_following();
+        // The class of durability may have changed.
+        self.0.await_durable();
+        self.0.on_durable();
     }
 
     /// The proposal to send to the controller, if any. Call this when [`Notices`] name this
@@ -496,6 +521,14 @@ impl<E: Env> Partition<E> {
     /// result to [`Partition::on_isr_answer`].
     pub fn ask(&self, now: Instant) -> Option<AlterIsr> {
         self.0.replica.borrow_mut().leader_mut()?.ask(now)
+    }
+
+    /// Call this after [`Notices::take_timed`] has named the partition. It stays timed while it has a deadline.
+    pub fn on_tick(&self) {
+        self.0.is_timed.set(false);
+        if self.0.replica.borrow().leader().and_then(Leader::deadline).is_some() {
+            self.0.set_timed();
+        }
     }
 
     /// The controller's response to attempt `attempt` of the leader epoch `epoch`.
@@ -566,7 +599,7 @@ impl<E: Env> Inner<E> {
     /// The role, with the log as it stands.
     fn view<T>(&self, look: impl FnOnce(&mut Replica, &View<'_>) -> T) -> T {
         let (start, end) = (self.log.start(), self.log.end());
-        let durable = Offset::new(self.log.durable().value());
+        let durable = self.log.durable_end();
         self.log.with_epochs(|epochs| {
             let view = View { start, end, durable_end: durable.min(end), epochs };
             look(&mut self.replica.borrow_mut(), &view)
@@ -629,20 +662,21 @@ impl<E: Env> Inner<E> {
         self.misplaced.set(self.replica.borrow().follower().is_some());
         self.notices.note(self.log.identity());
         self.tell();
-        self.start_following();
+        self.await_durable();
         change
     }
 
     /// Updates the watch from the role, and posts a notice if the leader has a proposal.
     fn tell(&self) {
-        let (high_watermark, asks) = {
+        let (high_watermark, due) = {
             let replica = self.replica.borrow();
-            let due = replica.leader().and_then(Leader::deadline);
-            let now = self.env.now();
-            (replica.high_watermark(), due.is_some_and(|at| at <= now))
+            (replica.high_watermark(), replica.leader().and_then(Leader::deadline))
         };
-        if asks {
-            self.notices.note(self.log.identity());
+        if let Some(due) = due {
+            self.set_timed();
+            if due <= self.env.now() {
+                self.notices.note(self.log.identity());
+            }
         }
         self.log.set_committed(high_watermark);
         self.uncommitted.on_watermark(high_watermark, self.log.end());
@@ -655,60 +689,19 @@ impl<E: Env> Inner<E> {
         self.stable.borrow().close();
     }
 
-    fn on_durable(&self) {
-        let end = Offset::new(self.log.durable().value());
-        if self.lead_with(|leader| leader.on_durable(end)).is_none() {
-            // A follower has something to promise.
-            self.notices.note(self.log.identity());
-        }
-    }
-}
-
-impl<E: Env> Inner<E> {
-    fn start_following(self: &Rc<Self>) {
-        if self.log.durable().value() >= self.log.end().value() {
-            self.on_durable();
-        } else if !self.following.replace(true) {
-            self.env.spawn(Queue::Request, follow(self.clone()));
-        }
-    }
-}
-
-/// Follows the log's durable end until everything appended is durable. Ends then, so that an idle
-/// partition has no task.
-async fn follow<E: Env>(partition: Rc<Inner<E>>) {
-    loop {
-        let durable = partition.log.durable();
-        let before = durable.value();
-        if before >= partition.log.end().value() {
-            partition.following.set(false);
-            return partition.on_durable();
-        }
-        let configured = partition.configured.value();
-        let reconfigured = async {
-            let _ = partition.configured.reach(configured + 1).await;
-            Ok(())
-        };
-        let reached = future::or(durable.reach(before + 1), reconfigured).await;
-        // Check again: a new configuration may have changed the durability class.
-        partition.on_durable();
-        // The watch closed: either the end was rolled back and the log has a new watch, or the log
-        // is closed.
-        if reached.is_err() && !partition.log.is_open() {
-            partition.close_watches();
-            partition.following.set(false);
-            return;
+    fn set_timed(&self) {
+        if !self.is_timed.replace(true) {
+            self.notices.note_timed(self.log.identity());
         }
     }
 }
 
 /// Raises a watch to `to`, or replaces the watch if `to` is lower.
 fn follow_value(watch: &RefCell<Watch>, to: Offset) {
-    let now = watch.borrow().clone();
-    if to.value() < now.value() {
+    if to.value() < watch.borrow().value() {
         watch.replace(Watch::new(to.value())).close();
     } else {
-        now.raise(to.value());
+        watch.borrow().raise(to.value());
     }
 }
 

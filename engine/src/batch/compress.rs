@@ -12,6 +12,7 @@ use std::io::{self, Read, Write};
 
 use super::Codec;
 use super::records::{RecordFault, Source};
+use super::reused::{Window, ZstdReader};
 
 /// How records are compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +30,7 @@ impl From<Codec> for Compression {
 }
 
 /// Bytes that are decompressed at a time.
-const WINDOW_BYTES: usize = 32 * 1024;
+pub(super) const WINDOW_BYTES: usize = 32 * 1024;
 /// Largest zstd window, as a power of two: 128 MiB, as zstd and Kafka have it by default.
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 /// A zstd frame that is written here states its size above so many bytes. Otherwise librdkafka triples its buffer until the
@@ -46,7 +47,7 @@ pub const LZ4_LEVEL_MAX: u32 = 9;
 /// Decompresses as a [`Source`], never more than a window at a time, up to a cap.
 pub(super) struct Inflate<'a> {
     decoder: Decoder<'a>,
-    window: Box<[u8]>,
+    window: Window,
     /// The bytes of `window` that were decompressed and not taken yet.
     from: usize,
     to: usize,
@@ -62,7 +63,7 @@ enum Decoder<'a> {
     MoreGzip(flate2::bufread::MultiGzDecoder<&'a [u8]>),
     Snappy(Snappy<'a>),
     Lz4(Box<lz4_flex::frame::FrameDecoder<&'a [u8]>>),
-    Zstd(zstd::stream::read::Decoder<'static, &'a [u8]>),
+    Zstd(ZstdReader<'a>),
 }
 
 impl<'a> Inflate<'a> {
@@ -77,11 +78,9 @@ impl<'a> Inflate<'a> {
             Codec::Gzip => Decoder::Gzip(flate2::bufread::GzDecoder::new(bytes)),
             Codec::Snappy => Decoder::Snappy(Snappy::new(bytes, out_bytes_max)),
             Codec::Lz4 => Decoder::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(bytes))),
-            Codec::Zstd => {
-                Decoder::Zstd(zstd_decoder(bytes).map_err(|_| RecordFault::Undecodable)?)
-            }
+            Codec::Zstd => Decoder::Zstd(ZstdReader::new(bytes).ok_or(RecordFault::Undecodable)?),
         };
-        let window = vec![0; WINDOW_BYTES].into_boxed_slice();
+        let window = Window::take();
         Ok(Inflate { decoder, window, from: 0, to: 0, taken: 0, left: out_bytes_max })
     }
 
@@ -234,12 +233,6 @@ fn deflate_snappy(bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-fn zstd_decoder(bytes: &[u8]) -> io::Result<zstd::stream::read::Decoder<'static, &[u8]>> {
-    let mut decoder = zstd::stream::read::Decoder::with_buffer(bytes)?;
-    decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
-    Ok(decoder)
-}
-
 impl Source for Inflate<'_> {
     #[inline]
     fn byte(&mut self) -> Result<u8, RecordFault> {
@@ -252,6 +245,7 @@ impl Source for Inflate<'_> {
         Ok(byte)
     }
 
+    #[inline]
     fn skip(&mut self, count: usize) -> Result<(), RecordFault> {
         let mut left = count;
         loop {

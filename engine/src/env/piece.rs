@@ -147,9 +147,10 @@ pub enum Piece {
 
 impl Piece {
     /// Its length in bytes.
+    #[inline]
     pub fn size(&self) -> usize {
         match self {
-            Piece::Memory(slice) => slice.len(),
+            Piece::Memory(slice) => slice.range.len(),
             Piece::File(region) => (region.range.end - region.range.start) as usize,
         }
     }

@@ -23,7 +23,7 @@ use crate::store::StoreMutant;
 /// A part is freed when its first frame is so old.
 const LIVE_MAX: Duration = Duration::from_secs(15);
 /// By [`Kind`]: the bytes that are worth a checkpoint. The synced log's takes a flush of the volume.
-const STEP_BYTES: [u64; 2] = [64 << 20, 8 << 20];
+const STEP_BYTES: [u64; 2] = [128 << 20, 8 << 20];
 /// Such a checkpoint waits while more logs than this have yet to write their batches of those parts.
 const UNWRITTEN_LOGS_MAX: usize = 16;
 /// Up to this many logs are flushed one by one. With more, the whole volume is flushed, if that reports errors.

@@ -19,6 +19,7 @@ use crate::histogram::Histogram;
 use crate::ids::Offset;
 use crate::log::{Disk, Mark, Mutant};
 use crate::mutants::{armed, is_active};
+use crate::prefetch;
 use crate::store::{StoreMutant, Usage};
 use crate::wait::{Gate, Watch};
 
@@ -46,6 +47,8 @@ pub(super) struct Wal<E: Env> {
     pub is_closing: Cell<bool>,
     /// How long its writes take.
     pub writes: Arc<Histogram>,
+    /// A moving average of the bytes of its frames.
+    pub frame_bytes: Cell<usize>,
     frames: RefCell<Frames<E>>,
     /// The logs that live frames name.
     named: RefCell<BTreeMap<Rc<str>, Rc<Place<E>>>>,
@@ -63,6 +66,8 @@ struct Frames<E: Env> {
     /// How many have been begun.
     count: u64,
     spare: Vec<Arena>,
+    /// The emptied list of the last frame.
+    spare_marks: Vec<(Rc<Place<E>>, Mark)>,
 }
 
 /// A frame in memory.
@@ -85,6 +90,7 @@ impl<E: Env> Wal<E> {
         limits: Limits,
         sizes: &Sizes,
     ) -> Rc<Wal<E>> {
+        let (waiting, spare, spare_marks) = Default::default();
         Rc::new(Wal {
             env: header.env.clone(),
             kind,
@@ -97,7 +103,8 @@ impl<E: Env> Wal<E> {
             written: Watch::new(0),
             is_closing: Cell::new(false),
             writes: Arc::default(),
-            frames: Frames { waiting: VecDeque::new(), count: 0, spare: Vec::new() }.into(),
+            frame_bytes: Cell::new(0),
+            frames: Frames { waiting, count: 0, spare, spare_marks }.into(),
             named: RefCell::default(),
             wanted: Watch::new(0),
             hurried: Watch::new(0),
@@ -170,7 +177,8 @@ impl<E: Env> Wal<E> {
             }
         }
         if named.is_empty() {
-            self.frames.borrow_mut().spare.clear();
+            let frames = &mut *self.frames.borrow_mut();
+            (frames.spare, frames.spare_marks) = Default::default();
         }
     }
 
@@ -251,7 +259,7 @@ impl<E: Env> Wal<E> {
                 number: frames.count,
                 memory,
                 used: HEAD_BYTES,
-                marks: Vec::new(),
+                marks: std::mem::take(&mut frames.spare_marks),
                 is_synced: self.kind == Kind::Synced,
             });
         }
@@ -296,10 +304,11 @@ impl<E: Env> Wal<E> {
                 return Err(error);
             }
             self.writes.note(self.env.now().since(begun));
+            self.frame_bytes.update(|average| (3 * average + frame.used) / 4);
             self.tell_logs(&frame);
             self.backlog.remove(frame.used - HEAD_BYTES);
             self.written.raise(number);
-            self.keep(frame.memory);
+            self.keep(frame);
             number += 1;
             self.env.turn().await;
         }
@@ -330,20 +339,27 @@ impl<E: Env> Wal<E> {
     }
 
     /// Keeps a frame's memory for another frame, the largest last.
-    fn keep(&self, mut memory: Arena) {
-        let spare = &mut self.frames.borrow_mut().spare;
+    fn keep(&self, Frame { mut memory, mut marks, .. }: Frame<E>) {
+        marks.clear();
+        let Frames { spare, spare_marks, .. } = &mut *self.frames.borrow_mut();
+        *spare_marks = marks;
         spare.extend(memory.reset().then_some(memory));
         spare.sort_by_key(Arena::size);
         spare.drain(..spare.len().saturating_sub(SPARE_FRAMES_MAX));
     }
 
     fn tell_logs(&self, frame: &Frame<E>) {
-        for (place, mark) in &frame.marks {
-            match (place.log.upgrade(), self.kind) {
-                (Some(log), Kind::Synced) => log.on_journaled(*mark),
-                (Some(log), Kind::Buffered) => log.on_buffered(*mark),
-                (None, _) => {}
+        for marks in frame.marks.chunks(prefetch::ROUND_ITEMS_MAX) {
+            marks.iter().for_each(|(place, _)| prefetch::counted(place.log.as_ptr()));
+            let logs =
+                || marks.iter().filter_map(|(place, mark)| Some((place.log.upgrade()?, *mark)));
+            for depth in 0..if self.kind == Kind::Synced { 2 } else { 1 } {
+                logs().for_each(|(log, _)| log.prefetch_for_journal(depth));
             }
+            logs().for_each(|(log, mark)| match self.kind {
+                Kind::Synced => log.on_journaled(mark),
+                Kind::Buffered => log.on_buffered(mark),
+            });
         }
     }
 

@@ -38,7 +38,7 @@ impl Chunk {
         Chunk { slices: Vec::new(), bytes: 0, next: at, changes: (0, 0) }
     }
 
-    fn push(&mut self, slice: Slice, next: Offset) {
+    pub(super) fn push(&mut self, slice: Slice, next: Offset) {
         self.bytes += slice.len();
         self.next = next;
         // Batches that follow each other in the same memory leave as one piece.
@@ -115,6 +115,28 @@ impl<E: Env> Log<E> {
                 read => read,
             };
         }
+    }
+
+    /// Whether the cache has the batch that holds `from`, so that a read copies nothing and does not wait.
+    pub fn is_cached(&self, from: Offset) -> bool {
+        let segment = self.0.segment_after(None, from).filter(|_| from >= self.start());
+        self.0.shared.journal().is_some() && segment.is_some_and(|it| it.tail.borrow().has(from))
+    }
+
+    /// Gives `take` the slices of such a read, and returns the offset for the next one. `None`: it is not cached.
+    pub fn read_cached(
+        &self,
+        from: Offset,
+        limit: Limit,
+        mut take: impl FnMut(Slice),
+    ) -> Option<Offset> {
+        let segment = self.0.segment_after(None, from).filter(|_| from >= self.start())?;
+        let mut next = from;
+        let is_cached = self.0.read_cached(&segment, from, limit, |slice, after| {
+            next = after;
+            take(slice);
+        });
+        is_cached.then_some(next)
     }
 
     /// The length of the batch that holds `from`, without reading it if it is long. Only a hint: nothing has
@@ -207,6 +229,7 @@ impl<E: Env> Inner<E> {
         let state = self.state.borrow();
         let at = match after {
             Some(base) => state.segments.partition_point(|segment| segment.base <= base),
+            None if state.active().base <= from => state.segments.len() - 1,
             None => state.segments.partition_point(|s| s.base <= from).saturating_sub(1),
         };
         state.segments.get(at).cloned()
@@ -220,7 +243,7 @@ impl<E: Env> Inner<E> {
         limit: Limit,
         chunk: &mut Chunk,
     ) -> Result<bool, ReadError> {
-        if self.read_cached(segment, from, limit, chunk) {
+        if self.read_cached(segment, from, limit, |slice, next| chunk.push(slice, next)) {
             return Ok(true);
         }
         // Boxed: a read of the cache would carry its memory otherwise.
@@ -235,14 +258,14 @@ impl<E: Env> Inner<E> {
         segment: &Segment<E>,
         from: Offset,
         limit: Limit,
-        chunk: &mut Chunk,
+        mut take: impl FnMut(Slice, Offset),
     ) -> bool {
         let tail = segment.tail.borrow();
         let Some(journal) = self.shared.journal().filter(|_| tail.has(from)) else { return false };
-        tail.read(from, limit, |slice, next| chunk.push(slice, next));
-        if !journal.writeback().cache.on_hit(chunk.bytes) {
-            chunk.slices.iter_mut().for_each(|slice| *slice = slice.to_vec().into());
-        }
+        let cache = &journal.writeback().cache;
+        tail.read(from, limit, |slice, next| {
+            take(if cache.on_hit(slice.len()) { slice } else { slice.to_vec().into() }, next);
+        });
         true
     }
 

@@ -292,6 +292,7 @@ impl<E: Env> Log<E> {
             waits_for_room: Watch::new(0),
             claim: None.into(),
             gate: Gate::default(),
+            observer: None.into(),
             me: me.clone(),
         }));
         log.0.keep_room(&log.0.state.borrow());

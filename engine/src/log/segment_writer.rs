@@ -204,13 +204,15 @@ impl<E: Env> Inner<E> {
 
     /// The files have `bytes` more, and all batches below `end`.
     fn on_stored(&self, bytes: u64, end: Offset) {
-        let state = &mut *self.state.borrow_mut();
+        let mut state = self.state.borrow_mut();
         let stored = state.queue.stored.value() + bytes;
         state.queue.refusal = None;
-        self.request(state, stored);
+        self.request(&mut state, stored);
         state.queue.stored.raise(stored);
         if state.status.is_at_work() && !self.shared.disk.has_failed() {
             state.written.raise(end.value());
+            drop(state);
+            self.on_written();
         }
     }
 }

@@ -85,7 +85,7 @@ impl<E: Env> Log<E> {
     pub fn tail(&self, from: Offset, limit: Limit) -> Option<Span> {
         let segment = self.0.segment_after(None, from).filter(|_| from >= self.start())?;
         let mut chunk = Chunk::empty(from);
-        self.0.read_cached(&segment, from, limit, &mut chunk);
+        self.0.read_cached(&segment, from, limit, |slice, next| chunk.push(slice, next));
         let slice = match &*chunk.slices {
             [] => return None,
             [only] => only.clone(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_lite::future::{or, poll_once};
 
 use super::permits::Work;
-use super::{AppendError, Inner, Mutant, State};
+use super::{AppendError, Durability, Inner, Mutant, State};
 use crate::env::{Env, File, Queue};
 use crate::ids::Offset;
 use crate::segment::Segment;
@@ -217,6 +217,15 @@ impl<E: Env> Inner<E> {
         let state = self.state.borrow();
         if state.status.is_at_work() && mark.truncations == state.truncations {
             state.written.raise(mark.end);
+            drop(state);
+            self.on_written();
+        }
+    }
+
+    /// The written end may have risen.
+    pub(super) fn on_written(&self) {
+        if self.state.borrow().required() == Durability::Written {
+            self.tell_observer();
         }
     }
 
@@ -247,11 +256,14 @@ impl<E: Env> Inner<E> {
         }
         note(&mut state.reached);
         state.synced_bytes = state.synced_bytes.max(mark.bytes);
-        let (synced, end) = (state.synced.clone(), state.synced_end());
+        let (before, end) = (state.synced.value(), state.synced_end());
         // A replay of the journal also makes up for a kill.
         state.written.raise(end);
+        state.synced.raise(end);
         drop(state);
-        synced.raise(end);
+        if end > before {
+            self.tell_observer();
+        }
     }
 
     /// Flushes the dirty segments, then their names if one is new. Returns those that are closed.

@@ -32,13 +32,18 @@ use crate::wait::{Closed, Watch};
 /// replayed if the segments have room for what they lack.
 pub(crate) const ROOMY_BYTES: u64 = 256 << 20;
 
+/// While the journal's frames are large, a log gathers half a frame, and up to so many times the usual. Such a write
+/// adds little to a frame's latency, and the device flushes few large writes faster than many small ones.
+const GATHERED_TIMES_MAX: u64 = 4;
+
 /// When the logs of a shard write: see [`super::Shared::with_write_behind`].
 #[derive(Clone, Copy, Debug)]
 pub struct WriteBehind {
     /// A log with so many unsynced bytes bypasses the journal. Its own flush then costs less than
     /// writing them twice.
     pub bulk_bytes: u64,
-    /// Journaled batches go to their segment when about so many bytes have gathered, or fewer if the cache is short …
+    /// Journaled batches go to their segment when about so many bytes have gathered: more at the peak, and fewer if
+    /// the cache is short …
     pub gathered_bytes: u64,
     /// … or after this time. If many logs wait, they take turns, and the journal bounds the time.
     pub delay: Duration,
@@ -158,13 +163,16 @@ impl<E: Env> Inner<E> {
         let (writeback, mut pos) = (journal.writeback(), segment.size.get());
         let base = batches.peek().expect("there is a first one").0.base_offset();
         writeback.cache.make_room(&segment, base, len, writeback.deferred_logs())?;
+        // Before the copy: an atomic operation would wait for its stores.
+        let reserved = blocks_added(pos..pos + len as u64);
+        if reserved > 0 {
+            self.shared.disk.reserve(reserved);
+            state.queue.reserved_bytes += reserved;
+        }
         for (header, batch) in batches {
             segment.tail.borrow_mut().push(pos, header, batch.payload());
             pos += header.size() as u64;
         }
-        let reserved = blocks_added(segment.size.get()..pos);
-        self.shared.disk.reserve(reserved);
-        state.queue.reserved_bytes += reserved;
         state.queue.push(&segment);
         Ok(())
     }
@@ -224,7 +232,10 @@ impl<E: Env> Inner<E> {
             state.queue.ticket = Some(journal.writeback().defer(self.strong(), settings.delay));
         }
         drop(state);
-        let gathered_bytes = settings.gathered_bytes.min(journal.writeback().gathered_bytes_max());
+        let usual = settings.gathered_bytes;
+        let gathered_bytes =
+            (journal.frame_bytes() / 2).clamp(usual, usual.saturating_mul(GATHERED_TIMES_MAX));
+        let gathered_bytes = gathered_bytes.min(journal.writeback().gathered_bytes_max());
         if journal.is_under_pressure() {
             journal.writeback().write_all();
         } else if deferred >= self.staggered(gathered_bytes) || self.is_tight() {
@@ -342,9 +353,10 @@ impl<E: Env> Inner<E> {
             }
             let cached_from = sector.max(tail.unwritten_from().expect("it is not written"));
             let mut before = Vec::new();
-            segment
-                .output()
-                .inspect(|it| it.copy_last((cached_from - sector) as usize, &mut before));
+            if cached_from > sector {
+                let len = (cached_from - sector) as usize;
+                segment.output().inspect(|it| it.copy_last(len, &mut before));
+            }
             let at = At { segment: segment.base, pos: cached_from - before.len() as u64, end };
             let parts = std::iter::once(&*before).chain(tail.bytes(cached_from..to));
             let mark = state.mark_after(end, 0);

@@ -12,6 +12,7 @@ use std::io::{self, IoSlice};
 use std::rc::Rc;
 use std::time::Duration;
 
+use smallvec::SmallVec;
 use zerocopy::IntoBytes;
 
 use super::disk::blocks_added;
@@ -141,7 +142,8 @@ impl<E: Env> Inner<E> {
         let pos = segment.size.get();
         self.ensure_room(segment, pos, len, kept)?;
         // The records go from the request to the cache. Only their headers are made anew.
-        let headers: Vec<Header> = run.iter().map(|(batch, at)| batch.stamped(*at)).collect();
+        let headers: SmallVec<[Header; 4]> =
+            run.iter().map(|(batch, at)| batch.stamped(*at)).collect();
         let stamped = || headers.iter().zip(run.iter().map(|(batch, _)| *batch));
         let parts = || stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
         match self.write_behind() {
@@ -378,6 +380,7 @@ impl<E: Env> Inner<E> {
         self.release_bulk(u64::MAX);
         self.start_writing();
         watches.iter().for_each(Watch::close);
+        self.tell_observer();
     }
 }
 

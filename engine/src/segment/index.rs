@@ -172,6 +172,12 @@ impl Index {
         self.max = self.max.max(Some(max_timestamp));
     }
 
+    /// Begins to [load](crate::prefetch) its last entry.
+    #[inline]
+    pub(crate) fn prefetch(&self) {
+        self.entries.last().into_iter().for_each(crate::prefetch::value);
+    }
+
     /// Notes a marker, after [`Index::on_batch`] for its batch.
     pub fn on_marker(&mut self, ended: Ended) {
         self.ended.push(ended);

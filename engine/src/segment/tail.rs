@@ -20,6 +20,7 @@ use crate::env::{BLOCK_ALIGN, Slice};
 use crate::ids::Offset;
 use crate::journal::Backlog;
 use crate::log::Limit;
+use crate::prefetch;
 
 /// Runs of one write or read: each is up to two of the kernel's 1,024 vectors.
 const RUNS_MAX: usize = 500;
@@ -58,6 +59,8 @@ struct Run {
     /// The position and the base offset of its first batch.
     pos: u64,
     base: Offset,
+    /// The offset after its last batch.
+    next: Offset,
     buffer: Buffer,
     /// Where each batch ends: bytes from `pos`, and offsets from `base`.
     ends: Vec<(u32, u32)>,
@@ -74,13 +77,9 @@ impl Run {
         self.base.plus(delta.into())
     }
 
-    fn next_offset(&self) -> Offset {
-        self.offset(self.ends.last().map_or(0, |(_, delta)| *delta))
-    }
-
     /// The index of its first batch that reaches `from`, and where that begins in the buffer.
     fn find(&self, from: Offset) -> (usize, usize) {
-        let at = self.ends.partition_point(|(_, delta)| self.offset(*delta) <= from);
+        let at = point_near_end(self.ends.len(), |at| self.offset(self.ends[at].1) <= from);
         (at, at.checked_sub(1).map_or(0, |before| self.ends[before].0 as usize))
     }
 
@@ -102,6 +101,17 @@ impl Run {
             _ => {}
         }
     }
+}
+
+/// The `partition_point` of `0..len`. It takes few steps and cache lines near the end, where most readers are.
+fn point_near_end(len: usize, is_before: impl Fn(usize) -> bool) -> usize {
+    let (mut low, mut high, mut step) = (0, len, 1);
+    while low < high {
+        let at = high.saturating_sub(step).max(low + (high - low) / 2);
+        (low, high) = if is_before(at) { (at + 1, high) } else { (low, at) };
+        step = step.saturating_mul(2);
+    }
+    low
 }
 
 impl Drop for Run {
@@ -136,7 +146,8 @@ impl Tail {
     pub fn begin_run(&mut self, pos: u64, base: Offset, buffer: Buffer, slab: Rc<SlabState>) {
         assert!(self.runs.back().is_none_or(|last| last.end() == pos), "runs follow each other");
         assert_eq!(buffer.as_ptr().addr() % BLOCK_ALIGN, pos as usize % BLOCK_ALIGN);
-        self.runs.push_back(Run { pos, base, buffer, ends: Vec::new(), slab, is_dirty: false });
+        let ends = Vec::with_capacity(self.runs.back().map_or(0, |last| last.ends.len()));
+        self.runs.push_back(Run { pos, base, next: base, buffer, ends, slab, is_dirty: false });
     }
 
     /// Copies a batch to the end of the last run.
@@ -148,6 +159,7 @@ impl Tail {
         let delta = u32::try_from(header.next_offset().since(run.base));
         run.ends
             .push((run.buffer.len() as u32, delta.expect("a segment spans 31 bits of offsets")));
+        run.next = header.next_offset();
         run.set_dirty(true);
         self.unwritten_from.get_or_insert(pos);
     }
@@ -163,7 +175,25 @@ impl Tail {
     }
 
     fn runs_from(&self, pos: u64) -> impl Iterator<Item = &Run> {
-        self.runs.range(self.runs.partition_point(|run| run.end() <= pos)..)
+        self.runs.range(point_near_end(self.runs.len(), |at| self.runs[at].end() <= pos)..)
+    }
+
+    /// The runs that reach an offset.
+    fn runs_reaching(&self, from: Offset) -> impl Iterator<Item = &Run> {
+        self.runs.range(point_near_end(self.runs.len(), |at| self.runs[at].next <= from)..)
+    }
+
+    /// Begins to [load](prefetch) its last run, or one depth further that run's end and `bytes` of its room.
+    #[inline]
+    pub fn prefetch(&self, is_deeper: bool, bytes: usize) {
+        match self.runs.back() {
+            Some(last) if is_deeper => {
+                last.ends.last().into_iter().for_each(prefetch::value);
+                prefetch::bytes(last.buffer.as_ptr_range().end, bytes.min(last.buffer.room()));
+            }
+            Some(last) => prefetch::value(last),
+            None => {}
+        }
     }
 
     pub fn next_write(&self) -> Option<Write> {
@@ -173,7 +203,7 @@ impl Tail {
         let last = runs.last().expect("unwritten batches stay");
         let range = start..last.end();
         let parts = runs.iter().map(|run| run.buffer.slice(run.within(&range))).collect();
-        Some(Write { parts, range, end: last.next_offset() })
+        Some(Write { parts, range, end: last.next })
     }
 
     /// The file has everything below `end`.
@@ -203,8 +233,7 @@ impl Tail {
 
     /// The positions and the end offset of each batch that reaches `from`.
     pub fn batches(&self, from: Offset) -> impl Iterator<Item = (Range<u64>, Offset)> {
-        let runs = self.runs.range(self.runs.partition_point(|run| run.next_offset() <= from)..);
-        runs.flat_map(move |run| {
+        self.runs_reaching(from).flat_map(move |run| {
             let (at, mut start) = run.find(from);
             run.ends[at..].iter().map(move |&(end, delta)| {
                 let start = std::mem::replace(&mut start, end as usize);
@@ -215,16 +244,17 @@ impl Tail {
 
     /// Whether it has the batch that holds `from`.
     pub fn has(&self, from: Offset) -> bool {
-        let ends = self.runs.front().zip(self.runs.back());
-        ends.is_some_and(|(first, last)| (first.base..last.next_offset()).contains(&from))
+        let has_begun = |run: &Run| run.base <= from;
+        self.runs.back().is_some_and(|last| {
+            from < last.next && (has_begun(last) || self.runs.front().is_some_and(has_begun))
+        })
     }
 
     /// Gives `take` the batches from the one that holds `from` on, within `limit`: run by run, each time with
     /// the offset after them. It must have that batch.
     pub fn read(&self, from: Offset, limit: Limit, mut take: impl FnMut(Slice, Offset)) {
-        let first = self.runs.partition_point(|run| run.next_offset() <= from);
         let (mut left, mut is_owed) = (limit.bytes_max, limit.at_least_one);
-        for run in self.runs.range(first..).take(RUNS_MAX) {
+        for run in self.runs_reaching(from).take(RUNS_MAX) {
             let (at, start) = run.find(from);
             let ends = &run.ends[at..];
             let allowed = ends.partition_point(|(_, delta)| run.offset(*delta) <= limit.bound);
@@ -237,5 +267,12 @@ impl Tail {
                 return;
             }
         }
+    }
+}
+
+#[test]
+fn the_search_from_the_end_finds_each_point() {
+    for len in 0..70 {
+        (0..=len).for_each(|point| assert_eq!(point_near_end(len, |at| at < point), point));
     }
 }

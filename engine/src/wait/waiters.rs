@@ -14,6 +14,7 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.inline.is_none() && self.others.is_empty()
     }

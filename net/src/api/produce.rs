@@ -14,7 +14,7 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use engine::mutants::armed;
 use engine::time::Instant;
 use replication::mutant::Mutant;
 use replication::{Acks, Ticket};
+use smallvec::SmallVec;
 
 use super::admin;
 use super::context::RequestContext;
@@ -34,9 +35,11 @@ use super::group_offsets::Known;
 use super::leaders::Leaders;
 use super::producer_owners::check_taken_over;
 use super::refusals::Refusals;
-use crate::broker::append::{self, Appended, Appending, Failure, Outcome, Part, ProduceCall, done};
+use crate::broker::append::{
+    self, Appended, Appending, Failure, Outcome, Part, Parts, ProduceCall,
+};
 use crate::broker::calls::Awaited;
-use crate::broker::deadline::{self, in_time};
+use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::partitions::Unavailable;
 use crate::broker::shard::Shard;
@@ -60,24 +63,31 @@ pub struct Produce<E: NetEnv> {
     received_at: Instant,
     /// The length of the request.
     bytes: usize,
-    topics: Vec<Topic>,
-    /// This shard's part: positions in `topics`, and the appended batches.
-    own: Option<(Vec<(usize, usize)>, Appended)>,
+    topics: SmallVec<[Topic; 1]>,
+    /// The partitions of all topics: each index, and its outcome once that is known.
+    entries: SmallVec<[Entry; 1]>,
+    /// This shard's part: positions in `entries`, and the appended batches.
+    own: Option<(Positions, Appended)>,
     /// The calls to other shards.
     calls: Vec<Sent<E>>,
 }
 
+type Entry = (i32, Option<Outcome>);
+type Positions = SmallVec<[u32; 4]>;
+
 /// A call to another shard: the positions of its outcomes, and the pending reply.
-type Sent<E> = (Vec<(usize, usize)>, Awaited<E, Vec<Outcome>>);
+type Sent<E> = (Positions, Awaited<E, Vec<Outcome>>);
 
 struct Topic {
-    name: String,
+    /// `None`: the request has its id instead.
+    name: Option<Arc<str>>,
     id: TopicId,
     /// The id and the number of partitions of the topic that the request means, if there is one.
     found: Option<(TopicId, usize)>,
     /// Whether all its partitions have the same [`Denial`].
     is_denied: bool,
-    partitions: Vec<(i32, Option<Outcome>)>,
+    /// Its positions in the entries.
+    entries: Range<usize>,
 }
 
 impl Topic {
@@ -90,7 +100,14 @@ impl Topic {
 }
 
 /// One shard's part of a request: where its outcomes belong, and what to append.
-type Share = (Vec<(usize, usize)>, Vec<Part>);
+struct Share {
+    owner: usize,
+    positions: Positions,
+    parts: Parts,
+}
+
+/// By rising owner.
+type Shares = SmallVec<[Share; 1]>;
 
 /// The error and the message for all partitions of a topic.
 type Denial = (ErrorCode, &'static str);
@@ -132,7 +149,7 @@ async fn authorize_producers<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     request: &ProduceRequest<'_>,
-    topics: &mut [Topic],
+    (topics, entries): (&mut [Topic], &mut [Entry]),
 ) {
     // A request has one producer, so each check runs once.
     let (mut own, mut taken_over) = (None, None);
@@ -162,7 +179,8 @@ async fn authorize_producers<E: NetEnv>(
             if let Err(code) = checked {
                 let failure =
                     Failure::Request(verification::code_for(code, context.version), FOREIGN);
-                topic.partitions.iter_mut().for_each(|(_, it)| *it = Some(Err(failure.clone())));
+                let entries = entries[topic.entries.clone()].iter_mut();
+                entries.for_each(|(_, it)| *it = Some(Err(failure.clone())));
                 topic.is_denied = true;
                 break;
             }
@@ -192,7 +210,8 @@ pub async fn start<E: NetEnv>(
         correlation_id,
         acks,
         timeout,
-        topics: Vec::with_capacity(request.topics.len()),
+        topics: SmallVec::with_capacity(request.topics.len()),
+        entries: SmallVec::new(),
         own: None,
         received_at: context.begun_at,
         bytes: frame.len(),
@@ -202,16 +221,21 @@ pub async fn start<E: NetEnv>(
     produce.refuse_repeated(&mut shares);
     // The rare steps are boxed, so that other connections do not pay for their state.
     if context.has_producer_owners() {
-        Box::pin(authorize_producers(shard, context, request, &mut produce.topics)).await;
+        Box::pin(authorize_producers(
+            shard,
+            context,
+            request,
+            (&mut produce.topics, &mut produce.entries),
+        ))
+        .await;
         produce.drop_refused(&mut shares);
     }
-    if let Some((_, parts)) = shares.get(&shard.0.index) {
+    if let Some(Share { parts, .. }) = shares.iter().find(|it| it.owner == shard.0.index) {
         append::open_all(shard, parts.iter().map(|part| part.id)).await;
     }
     if let Some(id) = request.transactional_id {
         Box::pin(produce.verify(shard, context, id, frame, &mut shares)).await;
     }
-    let own = shares.remove(&shard.0.index);
     let call = |parts| ProduceCall {
         connection: (shard.0.index, connection),
         account: account.clone(),
@@ -223,14 +247,18 @@ pub async fn start<E: NetEnv>(
         timeout,
         parts,
     };
-    for (owner, (places, parts)) in shares {
+    let mut own = None;
+    for Share { owner, positions, parts } in shares {
         let call = call(parts);
-        let call = shard
-            .call_in_order(owner, async |shard, reply| append::serve(&shard, call, reply).await);
-        produce.calls.push((places, call));
+        if owner == shard.0.index {
+            own = Some((positions, Appending::new(shard, call)));
+        } else {
+            let serve = async |shard, reply| append::serve(&shard, call, reply).await;
+            produce.calls.push((positions, shard.call_in_order(owner, serve)));
+        }
     }
-    if let Some((places, parts)) = own {
-        produce.own = Some((places, Appending::new(shard, call(parts)).finish(shard).await));
+    if let Some((positions, appending)) = own {
+        produce.own = Some((positions, appending.finish(shard).await));
     }
     produce
 }
@@ -260,10 +288,9 @@ impl<E: NetEnv> Produce<E> {
     /// About how many bytes it takes while it waits.
     pub fn size(&self) -> usize {
         // Another shard may hold a part and a ticket for each.
-        let partition = size_of::<((i32, Option<Outcome>), Part, Result<Ticket, Failure>)>();
-        let size =
-            |of: &Topic| size_of::<Topic>() + of.name.len() + of.partitions.len() * partition;
-        self.topics.iter().map(size).sum()
+        let partition = size_of::<(Entry, Part, Result<Ticket, Failure>)>();
+        let size = |of: &Topic| size_of::<Topic>() + of.name.as_ref().map_or(0, |it| it.len());
+        self.topics.iter().map(size).sum::<usize>() + self.entries.len() * partition
     }
 
     /// Finds and authorizes each topic. Returns the batches that may be appended, by the shard of their partition.
@@ -273,19 +300,20 @@ impl<E: NetEnv> Produce<E> {
         context: RequestContext<'_>,
         frame: &Frame,
         request: &ProduceRequest<'_>,
-    ) -> BTreeMap<usize, Share> {
+    ) -> Shares {
         let (image, me) = (shard.image(), shard.options().me);
         let transaction = authorize_transaction(context, request);
         let bad_acks = (!matches!(request.acks, -1..=1)).then_some(BAD_ACKS);
-        let mut shares = BTreeMap::<_, Share>::new();
-        for (at, asked) in request.topics.iter().enumerate() {
+        let mut shares = Shares::new();
+        for asked in request.topics.iter() {
             let found = topic_of(&image, asked.name, asked.topic_id);
             let allowed = transaction
                 .and_then(|()| authorize_topic(context, asked.name, found.map(|it| &*it.name)));
             let denial = allowed.err().map(|code| (code, DENIED)).or(bad_acks);
             let is_internal = found.is_some_and(|topic| admin::is_internal(&topic.name));
             let mirror = found.and_then(|topic| image.cluster().links().read_only(topic.id));
-            let mut partitions = Vec::with_capacity(asked.partitions.len());
+            let first = self.entries.len();
+            self.entries.reserve(asked.partitions.len());
             for part in asked.partitions.iter() {
                 let index = PartitionIndex(part.index);
                 let known = found.and_then(|topic| Some((topic.id, topic.partition(index)?)));
@@ -315,54 +343,59 @@ impl<E: NetEnv> Produce<E> {
                     }
                     (None, Some((topic, _)), Some(records)) => {
                         let id = TopicPartition { topic, partition: index };
-                        let (places, parts) = shares.entry(shard.owner(id)).or_default();
-                        places.push((at, partitions.len()));
-                        parts.push(Part {
-                            id,
-                            range: frame.range_of(records.bytes()),
-                            guard: None,
-                        });
-                        partitions.push((part.index, None));
+                        let expected = asked.partitions.len().div_ceil(shard.0.count);
+                        let share = share_of(&mut shares, shard.owner(id), expected);
+                        share.positions.push(self.entries.len() as u32);
+                        let range = frame.range_of(records.bytes());
+                        share.parts.push(Part { id, range, guard: None });
+                        self.entries.push((part.index, None));
                         continue;
                     }
                 };
-                partitions.push((part.index, Some(Err(failure))));
+                self.entries.push((part.index, Some(Err(failure))));
             }
             self.topics.push(Topic {
-                name: asked.name.to_owned(),
+                name: (!asked.name.is_empty())
+                    .then(|| found.map_or_else(|| asked.name.into(), |it| it.name.clone())),
                 id: asked.topic_id,
                 found: found.map(|topic| (topic.id, topic.partitions.len())),
                 is_denied: denial.is_some(),
-                partitions,
+                entries: first..self.entries.len(),
             });
         }
         shares
     }
 
     /// Refuses the partitions that the request names more than once.
-    fn refuse_repeated(&mut self, shares: &mut BTreeMap<usize, Share>) {
-        if self.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() < 2 {
+    fn refuse_repeated(&mut self, shares: &mut Shares) {
+        if self.entries.len() < 2 || self.has_one_topic_without_repeats() {
             return;
         }
         let named = self.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().filter_map(|(index, _)| topic.partition(*index))
+            self.entries[topic.entries.clone()].iter().filter_map(|(at, _)| topic.partition(*at))
         });
         let twice = super::named_twice(named.collect());
         if twice.is_empty() {
             return;
         }
-        for topic in self.topics.iter_mut().filter(|topic| !topic.is_denied) {
-            for at in 0..topic.partitions.len() {
-                if topic
-                    .partition(topic.partitions[at].0)
-                    .is_some_and(|id| twice.binary_search(&id).is_ok())
-                {
-                    topic.partitions[at].1 =
-                        Some(Err(Failure::Request(ErrorCode::InvalidRequest, REPEATED)));
+        for topic in self.topics.iter().filter(|topic| !topic.is_denied) {
+            for (index, outcome) in &mut self.entries[topic.entries.clone()] {
+                if topic.partition(*index).is_some_and(|id| twice.binary_search(&id).is_ok()) {
+                    *outcome = Some(Err(Failure::Request(ErrorCode::InvalidRequest, REPEATED)));
                 }
             }
         }
         self.drop_refused(shares);
+    }
+
+    /// The usual case, without sorting. False may be wrong for a topic with very many partitions.
+    fn has_one_topic_without_repeats(&self) -> bool {
+        let mut seen = [0u64; 64];
+        let mut is_new = |index: i32| {
+            let (word, bit) = (&mut seen[index as usize / 64 % 64], 1 << (index as usize % 64));
+            std::mem::replace(word, *word | bit) & bit == 0
+        };
+        self.topics.len() == 1 && self.entries.iter().all(|(index, _)| is_new(*index))
     }
 
     /// Gives each batch that begins a transaction its guard, or refuses it.
@@ -372,20 +405,19 @@ impl<E: NetEnv> Produce<E> {
         context: RequestContext<'_>,
         transactional_id: &str,
         frame: &Frame,
-        shares: &mut BTreeMap<usize, Share>,
+        shares: &mut Shares,
     ) {
-        let parts = shares.values().flat_map(|(_, parts)| parts);
+        let parts = shares.iter().flat_map(|share| &share.parts);
         let batches = parts.map(|part| (part.id, &frame[part.range.clone()]));
         let verified =
             verification::verify(shard, batches, context.tenant(), transactional_id, self.version)
                 .await;
-        for (places, parts) in shares.values_mut() {
-            for (&(topic, partition), part) in places.iter().zip(parts) {
+        for Share { positions, parts, .. } in shares.iter_mut() {
+            for (&at, part) in positions.iter().zip(parts) {
                 match verified.get(&part.id).copied().transpose() {
                     Ok(guard) => part.guard = guard,
                     Err(code) => {
-                        self.topics[topic].partitions[partition].1 =
-                            Some(Err(Failure::Request(code, UNVERIFIED)))
+                        self.entries[at as usize].1 = Some(Err(Failure::Request(code, UNVERIFIED)))
                     }
                 }
             }
@@ -394,14 +426,12 @@ impl<E: NetEnv> Produce<E> {
     }
 
     /// Takes the batches out of `shares` that have got an outcome since they were resolved.
-    fn drop_refused(&self, shares: &mut BTreeMap<usize, Share>) {
-        let is_open = |&(topic, partition): &(usize, usize)| {
-            self.topics[topic].partitions[partition].1.is_none()
-        };
-        shares.retain(|_, (places, parts)| {
-            let mut are_open = places.iter().map(is_open);
+    fn drop_refused(&self, shares: &mut Shares) {
+        let is_open = |at: &u32| self.entries[*at as usize].1.is_none();
+        shares.retain(|Share { positions, parts, .. }| {
+            let mut are_open = positions.iter().map(is_open);
             parts.retain(|_| are_open.next() == Some(true));
-            places.retain(is_open);
+            positions.retain(|at| is_open(at));
             !parts.is_empty()
         });
     }
@@ -416,16 +446,15 @@ impl<E: NetEnv> Produce<E> {
         refusals: &RefCell<Refusals>,
     ) -> Result<Option<Encoded>, ErrorCode> {
         let deadline = self.timeout.map(|timeout| shard.env().now().after(timeout));
-        if let Some((places, appended)) = self.own.take() {
-            for ((topic, partition), ticket) in places.into_iter().zip(appended.0) {
-                let outcome = in_time(shard, deadline, done(ticket)).await;
-                let outcome = outcome.unwrap_or(Err(Failure::TimedOut));
-                self.topics[topic].partitions[partition].1 = Some(outcome);
+        if let Some((positions, appended)) = self.own.take() {
+            for (at, ticket) in positions.into_iter().zip(appended.0) {
+                self.entries[at as usize].1 =
+                    Some(append::outcome_of(shard, ticket, deadline).await);
             }
         }
-        for (places, call) in std::mem::take(&mut self.calls) {
-            for ((topic, partition), outcome) in places.into_iter().zip(call.answer().await) {
-                self.topics[topic].partitions[partition].1 = Some(outcome);
+        for (positions, call) in std::mem::take(&mut self.calls) {
+            for (at, outcome) in positions.into_iter().zip(call.answer().await) {
+                self.entries[at as usize].1 = Some(outcome);
             }
         }
         let image = shard.image();
@@ -433,8 +462,7 @@ impl<E: NetEnv> Produce<E> {
             self.share_refusals(&mut refusals.borrow_mut());
         }
         // Quick refusals would make an outage look fast. They count as errors.
-        let mut outcomes = self.topics.iter().flat_map(|topic| &topic.partitions);
-        if outcomes.any(|(_, it)| matches!(it, Some(Ok(_) | Err(Failure::TimedOut)))) {
+        if self.entries.iter().any(|(_, it)| matches!(it, Some(Ok(_) | Err(Failure::TimedOut)))) {
             shard.metrics().produced(
                 self.acks,
                 self.bytes,
@@ -445,10 +473,10 @@ impl<E: NetEnv> Produce<E> {
     }
 
     fn share_refusals(&mut self, refusals: &mut Refusals) {
-        for topic in &mut self.topics {
-            for at in 0..topic.partitions.len() {
-                if let Some(id) = topic.partition(topic.partitions[at].0)
-                    && let Some(outcome) = &mut topic.partitions[at].1
+        for topic in &self.topics {
+            for (index, outcome) in &mut self.entries[topic.entries.clone()] {
+                if let Some(id) = topic.partition(*index)
+                    && let Some(outcome) = outcome
                     && (outcome.is_err() || !refusals.is_empty())
                 {
                     refusals.on_outcome(id, outcome);
@@ -457,34 +485,27 @@ impl<E: NetEnv> Produce<E> {
         }
     }
 
-    fn encode(self, image: &Image, listener: &str) -> Result<Option<Encoded>, ErrorCode> {
+    fn encode(&self, image: &Image, listener: &str) -> Result<Option<Encoded>, ErrorCode> {
         if self.acks == Acks::None {
-            let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-            return match partitions
-                .filter_map(|(_, outcome)| outcome.as_ref()?.as_ref().err())
-                .next()
-            {
-                Some(failure) => Err(errors::of_produce(failure)),
-                None => Ok(None),
-            };
+            let failure = self.entries.iter().find_map(|(_, it)| it.as_ref()?.as_ref().err());
+            return failure.map_or(Ok(None), |failure| Err(errors::of_produce(failure)));
         }
         let (mut leaders, mut named) = (Leaders::new(image, listener), 0);
-        let topics: Vec<_> = self
-            .topics
-            .iter()
-            .map(|topic| {
-                let id = topic.found.map(|(id, _)| id);
-                let partitions =
-                    topic.partitions.iter().map(|of| response_of(of, id, &mut leaders, &mut named));
-                ResponseTopic {
-                    name: Cow::Borrowed(topic.name.as_str()),
-                    topic_id: topic.id,
-                    partitions: partitions.collect(),
-                }
-            })
-            .collect();
+        let mut partitions = SmallVec::<[_; 1]>::with_capacity(self.entries.len());
+        for topic in &self.topics {
+            let (id, entries) =
+                (topic.found.map(|(id, _)| id), &self.entries[topic.entries.clone()]);
+            partitions
+                .extend(entries.iter().map(|it| response_of(it, id, &mut leaders, &mut named)));
+        }
+        let topics = self.topics.iter().map(|topic| ResponseTopic {
+            name: Cow::Borrowed(topic.name.as_deref().unwrap_or_default()),
+            topic_id: topic.id,
+            partitions: partitions[topic.entries.clone()].into(),
+        });
+        let topics = SmallVec::<[_; 1]>::from_iter(topics);
         let response = ProduceResponse {
-            topics: topics.into(),
+            topics: topics[..].into(),
             node_endpoints: leaders.endpoints().into(),
             ..Default::default()
         };
@@ -492,8 +513,19 @@ impl<E: NetEnv> Produce<E> {
     }
 }
 
+/// The share of a shard. A new one has room for so many batches.
+fn share_of(shares: &mut Shares, owner: usize, expected: usize) -> &mut Share {
+    let at = shares.binary_search_by_key(&owner, |it| it.owner).unwrap_or_else(|at| {
+        let (positions, parts) =
+            (Positions::with_capacity(expected), Parts::with_capacity(expected));
+        shares.insert(at, Share { owner, positions, parts });
+        at
+    });
+    &mut shares[at]
+}
+
 fn response_of(
-    (index, outcome): &(i32, Option<Outcome>),
+    (index, outcome): &Entry,
     topic: Option<TopicId>,
     leaders: &mut Leaders<'_>,
     named: &mut usize,

@@ -1,6 +1,7 @@
 //! Decides whether work may begin, and when. Nothing here knows a shard or a partition.
 //!
 //! * [`queues`] let few costly requests run at once.
+//! * `grants` divide the bytes of a Fetch among its partitions.
 //! * [`usage`] meters the quotas.
 //! * [`Pools`] bound the connections, producers and coordinator state of the whole broker.
 //! * [`fetch_session`] keeps the table of incremental fetch sessions within its size, and [`share_session`] that of share groups.
@@ -15,6 +16,7 @@ use crate::limits::pool::{Charge, CountedPool, Pool};
 use crate::limits::sizing::Sizing;
 
 pub mod fetch_session;
+pub(crate) mod grants;
 pub mod queues;
 pub mod share_session;
 pub mod usage;

@@ -5,10 +5,10 @@
 //! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
 //! * [`log_dirs`] says which device has a partition; [`moves`] takes it to another one. `inventory` tells a lost partition from a new one.
 //! * `extents` expose an older copy of a partition, and `lost` decides the fate of a replica that lacks records.
-//! * `producers` counts their idempotent producers.
+//! * `producers` counts their idempotent producers. `table` finds them by id.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -23,10 +23,12 @@ use engine::env::{Queue, Trouble};
 use engine::ids::{BrokerEpoch, TopicId, TopicPartition};
 use engine::log::moving::remove_mark;
 use engine::log::{OpenError, ReadError};
+use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
 use replication::role::PartitionEpoch;
+use smallvec::SmallVec;
 
 use crate::broker::concurrency::bounded;
 use crate::broker::files::{discard, discarded, keep, remove_files, set_aside};
@@ -56,7 +58,10 @@ pub(crate) mod ready_set;
 pub mod roles;
 pub mod strays;
 pub mod survey;
+mod table;
 pub mod throttle;
+
+use table::{Place, Table};
 
 /// Partitions that are closed concurrently. Their syncs share commits of the file system's journal.
 const CLOSING_MAX: usize = 32;
@@ -116,28 +121,16 @@ impl Defect {
     }
 }
 
-enum Place<E: NetEnv> {
-    /// Being opened; the watch is raised to 1 when that is over. A retry has the reason of the last shortage.
-    Opening(Watch, Option<Arc<str>>),
-    Open(Partition<E>),
-    Offline(Arc<str>),
-    /// Opening failed for lack of a resource that may be available later.
-    Short(Arc<str>),
-}
-
 /// An opening or removal in progress. If it is given up, the
 /// place is free again, and a waiting task opens the partition instead.
 pub(crate) struct Opening<'p, E: NetEnv> {
-    places: &'p RefCell<BTreeMap<TopicPartition, Place<E>>>,
+    places: &'p RefCell<Table<E>>,
     id: TopicPartition,
     over: Watch,
 }
 
 impl<'p, E: NetEnv> Opening<'p, E> {
-    fn begin(
-        places: &'p RefCell<BTreeMap<TopicPartition, Place<E>>>,
-        id: TopicPartition,
-    ) -> Opening<'p, E> {
+    fn begin(places: &'p RefCell<Table<E>>, id: TopicPartition) -> Opening<'p, E> {
         let over = Watch::new(0);
         let shortage = match places.borrow().get(&id) {
             Some(Place::Short(why)) => Some(why.clone()),
@@ -156,8 +149,9 @@ impl<'p, E: NetEnv> Opening<'p, E> {
     /// Completes the opening.
     fn end(self, place: Place<E>) {
         // Not there any more: the topic was deleted meanwhile.
-        if let Some(slot) = self.places.borrow_mut().get_mut(&self.id) {
-            *slot = place;
+        let mut places = self.places.borrow_mut();
+        if places.contains_key(&self.id) {
+            places.insert(self.id, place);
         }
     }
 }
@@ -209,7 +203,7 @@ async fn open_for_caller<E: NetEnv>(
 
 /// The table.
 pub struct Partitions<E: NetEnv> {
-    places: RefCell<BTreeMap<TopicPartition, Place<E>>>,
+    places: RefCell<Table<E>>,
     /// Partitions whose local copy is damaged and must be rebuilt from another replica.
     damaged: RefCell<BTreeSet<TopicPartition>>,
     /// Open partitions of deleted topics.
@@ -225,10 +219,20 @@ impl<E: NetEnv> Partitions<E> {
 
     /// The partition, if it is open: no waiting.
     pub fn opened(&self, id: TopicPartition) -> Option<Partition<E>> {
-        match self.places.borrow().get(&id) {
-            Some(Place::Open(partition)) => Some(partition.clone()),
-            _ => None,
-        }
+        self.places.borrow().opened(id).cloned()
+    }
+
+    /// Whether it is open.
+    pub(crate) fn is_open(&self, id: TopicPartition) -> bool {
+        self.places.borrow().opened(id).is_some()
+    }
+
+    /// Begins to [load](Partition::prefetch) the open ones, each for an append of so many bytes or a read.
+    pub(crate) fn prefetch(&self, all: impl Iterator<Item = (TopicPartition, usize)>) {
+        let places = self.places.borrow();
+        let open =
+            all.take(ROUND_ITEMS_MAX).filter_map(|(id, bytes)| Some((places.opened(id)?, bytes)));
+        Partition::prefetch(SmallVec::<[_; ROUND_ITEMS_MAX]>::from_iter(open).iter().copied());
     }
 
     /// Why the partition is not open.
@@ -261,7 +265,7 @@ impl<E: NetEnv> Partitions<E> {
 
     /// Visits all open partitions. `look` must not re-enter this table.
     pub(crate) fn for_each(&self, mut look: impl FnMut(TopicPartition, &Partition<E>)) {
-        for (id, place) in &*self.places.borrow() {
+        for (id, place) in self.places.borrow().iter() {
             if let Place::Open(partition) = place {
                 look(*id, partition);
             }
@@ -773,7 +777,7 @@ mod tests {
 
     #[test]
     fn an_opener_that_goes_away_leaves_no_mark() {
-        let places: RefCell<BTreeMap<TopicPartition, Place<SimEnv>>> = RefCell::default();
+        let places: RefCell<Table<SimEnv>> = RefCell::default();
         let id = TopicPartition { topic: TopicId::random(1, 2), partition: PartitionIndex(0) };
         let opening = Opening::begin(&places, id);
         let waiting = opening.over.clone();
@@ -787,9 +791,9 @@ mod tests {
         assert!(matches!(places.borrow().get(&id), Some(Place::Offline(_))));
         assert_eq!(waiting.value(), 1);
 
-        places.borrow_mut().clear();
+        places.take();
         let opening = Opening::begin(&places, id);
-        places.borrow_mut().clear();
+        places.take();
         opening.end(Place::Offline("deleted meanwhile".into()));
         assert!(places.borrow().is_empty());
     }

@@ -62,6 +62,7 @@ use crate::limits::{Limit, Tenant};
 use crate::metrics::survey::Traffic;
 use crate::metrics::{Metrics, ShardMetrics, Stage};
 use crate::transport::budget::Budget;
+use crate::transport::inbox::Spare;
 
 pub mod calls;
 pub(crate) mod concurrency;
@@ -304,6 +305,8 @@ pub(crate) struct Inner<E: NetEnv> {
     /// Where they are stored.
     pub stores: Stores<E>,
     pub sessions: RefCell<Sessions>,
+    /// The partitions that its connections watch between two Fetch requests.
+    pub kept_slots: Cell<usize>,
     /// The permits for costly work.
     pub queues: Queues,
     /// The `request_percentage` that pays for the present poll: see [`Shard::metered`].
@@ -320,6 +323,7 @@ pub(crate) struct Inner<E: NetEnv> {
     pub throttled: Throttled,
     /// The memory that connections hold on this shard.
     pub budget: Budget,
+    pub spare: Spare,
     /// The bytes that this shard has appended, and has sent to consumers.
     pub traffic: RefCell<BTreeMap<TopicId, Traffic>>,
     /// Asks for a count of the shard's producers.
@@ -373,6 +377,7 @@ impl<E: NetEnv> Shard<E> {
             mesh: RefCell::new(None),
             stores,
             sessions: sessions.into(),
+            kept_slots: Cell::new(0),
             queues: Queues::default(),
             meter: Cell::default(),
             deciding: Turns::new(DECIDING_MAX),
@@ -380,6 +385,7 @@ impl<E: NetEnv> Shard<E> {
             peers: Peers::default(),
             throttled: Throttled::default(),
             budget,
+            spare: Spare::default(),
             traffic: RefCell::default(),
             producers: Recount::default(),
             retention: Watch::default(),

@@ -17,21 +17,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::env::Piece;
-use engine::histogram::raise;
-use engine::ids::{BrokerEpoch, BrokerId, Offset, TopicPartition};
+use engine::ids::{BrokerEpoch, BrokerId, TopicPartition};
+use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::time::Instant;
-use engine::wait::{self, Watch};
+use engine::wait::Watch;
 use futures_lite::future;
 use replication::leader::LogMatch;
 use replication::messages::{FetchFault, FetchPart, Outcome, ReplicaFetch};
 use replication::stream::{Head, Read, Stream};
-use replication::{Isolation, Partition};
 
+use super::reads::{Batches, Limits, ReadOne, read_all};
 use super::{VERSION, decode_ask, encode_part};
-use crate::broker::ready_set::{Events, RESCAN_EVERY, ReadySet, Urgency, Watcher};
+use crate::broker::read::Pieces;
+use crate::broker::ready_set::{RESCAN_EVERY, Ready, ReadySet, Urgency, Watcher};
 use crate::broker::shard::Shard;
-use crate::broker::throttle;
 use crate::env::NetEnv;
 use crate::wire::fetch::{FetchRequest, FetchResponse, ResponseTopic};
 use crate::wire::{ErrorCode, Outgoing, RESPONSE_BYTES_MAX, encode_response};
@@ -63,34 +62,6 @@ pub struct Session<E: NetEnv> {
     /// From when they get a response of their own.
     watermarks_due_at: Cell<Instant>,
 }
-
-/// One partition that is waited for: until it reaches beyond `from`, or its head differs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Wait {
-    /// The partition.
-    pub id: TopicPartition,
-    /// Where the follower's cursor stands.
-    pub from: Offset,
-    /// The head last sent to the follower.
-    pub told: Head,
-    /// The follower.
-    pub replica: BrokerId,
-}
-
-/// Partitions to read on their shard for a follower.
-pub struct ReplicaRead {
-    /// The replica that reads.
-    pub replica: BrokerId,
-    /// The reads, in the order in which the limit is spent.
-    pub reads: Vec<Read>,
-    /// Approximate byte limit for all partitions.
-    pub bytes_max: usize,
-    /// Approximate byte limit for one partition.
-    pub partition_bytes_max: usize,
-}
-
-/// The result for one partition: batches, the offset after them, and the head.
-pub type ReadOne = Result<(Vec<Piece>, Offset, Head), FetchFault>;
 
 /// A request that waits for its response.
 pub struct ReplicaRequest<E: NetEnv> {
@@ -140,12 +111,12 @@ impl<E: NetEnv> Session<E> {
     fn stir(&self, shard: &Shard<E>, seq: u64, now: Instant) {
         let ready_set = self.ready_set(shard);
         let mut stream = self.stream.borrow_mut();
-        ready_set.take(Urgency::Urgent).into_iter().for_each(|id| stream.stir(id));
+        ready_set.take(Urgency::Urgent, |ready| stream.stir(ready.id));
         if now >= self.watermarks_due_at.get()
             || (now >= self.watermarks_join_at.get() && stream.has_reads(seq))
         {
             self.watermarks_join_at.set(now.after(WATERMARK_LINGER));
-            ready_set.take(Urgency::Lazy).into_iter().for_each(|id| stream.stir(id));
+            ready_set.take(Urgency::Lazy, |ready| stream.stir(ready.id));
         }
         if now >= self.rescan_at.get() {
             self.rescan_at.set(now.after(RESCAN_EVERY));
@@ -209,11 +180,10 @@ async fn promise<E: NetEnv>(
     seq: u64,
     fetches: Vec<ReplicaFetch>,
 ) {
-    let mut shares: BTreeMap<usize, Vec<ReplicaFetch>> = BTreeMap::new();
-    for fetch in fetches {
+    let (mut own, mut shares) = (fetches, BTreeMap::<usize, Vec<ReplicaFetch>>::new());
+    for fetch in own.extract_if(.., |it| !shard.owns(it.part.id)) {
         shares.entry(shard.owner(fetch.part.id)).or_default().push(fetch);
     }
-    let own = shares.remove(&shard.0.index).unwrap_or_default();
     let calls: Vec<_> = shares
         .into_iter()
         .map(|(owner, fetches)| {
@@ -247,7 +217,12 @@ pub fn validate<E: NetEnv>(
         let partition = shard.0.partitions.opened(fetch.part.id).ok_or(FetchFault::NotLeader)?;
         partition.on_replica_fetch(fetch)
     };
-    fetches.iter().map(validate).collect()
+    let mut verdicts = Vec::with_capacity(fetches.len());
+    for round in fetches.chunks(ROUND_ITEMS_MAX) {
+        shard.0.partitions.prefetch(round.iter().map(|fetch| (fetch.part.id, 0)));
+        verdicts.extend(round.iter().map(validate));
+    }
+    verdicts
 }
 
 /// One partition's part of a response.
@@ -255,7 +230,7 @@ struct Part {
     id: TopicPartition,
     head: Head,
     outcome: Outcome<usize>,
-    pieces: Vec<Piece>,
+    pieces: Pieces,
 }
 
 impl<E: NetEnv> ReplicaRequest<E> {
@@ -292,53 +267,26 @@ impl<E: NetEnv> ReplicaRequest<E> {
     }
 
     /// The parts that can be sent now. Each partition that is read is watched.
-    ///
-    /// Each shard reads at least one batch, however long. So batches that find the response full wait for
-    /// the next one, except those of the shard whose partition has waited longest. So do very long ones: two
-    /// of them would exceed what a response may have, at each attempt.
     async fn compose(&self, shard: &Shard<E>, seq: u64) -> Vec<Part> {
-        let reads = self.session.stream.borrow().reads(seq);
-        let eldest = reads.first().map(|read| shard.owner(read.id));
+        let session = &self.session;
+        let reads = session.stream.borrow().reads(seq);
+        let (bytes_max, partition_bytes_max) = (self.bytes_max, session.partition_bytes_max.get());
+        let limits = Limits { replica: session.follower, bytes_max, partition_bytes_max };
+        let found = read_all(shard, session.ready_set(shard), limits, reads).await;
+        let mut parts = Vec::with_capacity(found.len());
+        // A granted read gives at least one batch. Batches that find the response full wait for the next one. So do
+        // very long ones: two of them would exceed what a response may have, at each attempt.
         let mut total = 0;
-        let mut fits = |owner: usize, found: &ReadOne| {
-            let len = found.iter().flat_map(|(pieces, ..)| pieces).map(Piece::size).sum::<usize>();
-            let has_room = total < self.bytes_max && len <= RESPONSE_BYTES_MAX / 4;
-            let fits = len == 0 || has_room || Some(owner) == eldest;
-            total += if fits { len } else { 0 };
-            fits
-        };
-        let mut shares: BTreeMap<usize, Vec<Read>> = BTreeMap::new();
-        for read in reads {
-            shares.entry(shard.owner(read.id)).or_default().push(read);
-        }
-        let share_bytes = (self.bytes_max / shares.len().max(1)).max(1);
-        let call = |reads: Vec<Read>| ReplicaRead {
-            replica: self.session.follower,
-            reads,
-            bytes_max: share_bytes,
-            partition_bytes_max: self.session.partition_bytes_max.get(),
-        };
-        let own = shares.remove(&shard.0.index).unwrap_or_default();
-        let ready_set = self.session.ready_set(shard);
-        let mut calls = Vec::new();
-        for (owner, reads) in shares {
-            let (asked, watcher) = (call(reads), ready_set.watcher_on(owner));
-            let read = async move |shard: &Shard<E>| read_and_watch(shard, &watcher, asked).await;
-            calls.push((owner, shard.call(owner, read)));
-        }
-        let mut parts = Vec::new();
-        let mut enter = |owner, found: Vec<(Read, ReadOne)>| {
-            let fitting = found.into_iter().filter(|(_, found)| fits(owner, found));
-            parts.extend(fitting.filter_map(|(read, found)| self.enter(&read, found)));
-        };
-        let watcher = ready_set.watcher_on(shard.0.index);
-        enter(shard.0.index, read_and_watch(shard, &watcher, call(own)).await);
-        for (owner, call) in calls {
-            enter(owner, call.answer().await);
+        for (read, found) in found.into_iter().filter_map(|(read, found)| Some((read, found?))) {
+            let len = found.as_ref().map_or(0, Batches::bytes);
+            if len == 0 || total == 0 || (total < bytes_max && len <= RESPONSE_BYTES_MAX / 4) {
+                total += len;
+                parts.extend(self.enter(&read, found));
+            }
         }
         for (id, trouble) in self.session.stream.borrow_mut().take_troubles(seq) {
             let outcome = trouble.into();
-            parts.push(Part { id, head: Head::default(), outcome, pieces: Vec::new() });
+            parts.push(Part { id, head: Head::default(), outcome, pieces: Pieces::new() });
         }
         parts
     }
@@ -351,9 +299,9 @@ impl<E: NetEnv> ReplicaRequest<E> {
                 stream.on_unreadable(read, fault);
                 None
             }
-            Ok((pieces, next, head)) => stream.on_read(read, next, head).then(|| {
+            Ok(batches) => stream.on_read(read, batches.next, batches.head).then(|| {
                 stream.on_watched(read.id);
-                let len: usize = pieces.iter().map(Piece::size).sum();
+                let (len, Batches { head, pieces, .. }) = (batches.bytes(), batches);
                 let outcome = Outcome::Records((len > 0).then_some(len));
                 Part { id: read.id, head, outcome, pieces }
             }),
@@ -370,14 +318,15 @@ impl<E: NetEnv> ReplicaRequest<E> {
         let newer = async { _ = session.interrupted.reach(interrupted + 1).await };
         let over = future::or(newer, shard.env().sleep_until(until));
         // The cursors are here, so another shard only names its partitions.
-        let named = session.ready_set(shard).wait(least, over, async |_, _, ids| ids).await;
-        named.into_iter().flatten().for_each(|id| session.stream.borrow_mut().stir(id));
+        let name = async |_: &Shard<E>, _: &Arc<Watcher<E>>, ready: Vec<Ready>| ready;
+        let named = session.ready_set(shard).wait(least, over, || name).await;
+        named.into_iter().flatten().for_each(|it| session.stream.borrow_mut().stir(it.id));
     }
 
     fn encode(&self, mut parts: Vec<Part>) -> Outgoing {
         parts.sort_by_key(|part| part.id);
         let mut topics: Vec<ResponseTopic<'_>> = Vec::new();
-        let mut records = Vec::new();
+        let mut records = Vec::with_capacity(parts.iter().map(|part| part.pieces.len()).sum());
         let mut rest = parts.into_iter().peekable();
         while let Some(topic) = rest.peek().map(|part| part.id.topic) {
             let mut partitions = Vec::new();
@@ -385,7 +334,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
                 let slot = records.len() as u32;
                 let Part { id, head, outcome, pieces } = part;
                 partitions.push(encode_part(id, head, &outcome, slot));
-                records.push(pieces);
+                records.extend(pieces);
             }
             let partitions = partitions.into();
             topics.push(ResponseTopic { topic_id: topic, partitions, ..Default::default() });
@@ -395,114 +344,6 @@ impl<E: NetEnv> ReplicaRequest<E> {
             topics: topics.into(),
             ..Default::default()
         };
-        encode_response(&response, VERSION, self.correlation_id).with_records(records)
+        encode_response(&response, VERSION, self.correlation_id).with_pieces(records)
     }
-}
-
-/// Reads, and watches each partition from where its read has ended.
-async fn read_and_watch<E: NetEnv>(
-    shard: &Shard<E>,
-    watcher: &Arc<Watcher<E>>,
-    call: ReplicaRead,
-) -> Vec<(Read, ReadOne)> {
-    let found = read(shard, &call).await;
-    for (read, found) in call.reads.iter().zip(&found) {
-        if let Ok((_, from, told)) = *found {
-            let wait = Wait { id: read.id, from, told, replica: call.replica };
-            watcher.watch(shard, read.id, next_events(shard, &wait));
-        }
-    }
-    call.reads.into_iter().zip(found).collect()
-}
-
-/// Reads for a follower on the shard that owns the partitions. Stops when the byte limit is spent;
-/// the remaining partitions come first in the next response.
-pub async fn read<E: NetEnv>(shard: &Shard<E>, call: &ReplicaRead) -> Vec<ReadOne> {
-    let mut left = call.bytes_max;
-    let mut found = Vec::with_capacity(call.reads.len());
-    for read in &call.reads {
-        if left == 0 {
-            break;
-        }
-        let bytes_max = left.min(call.partition_bytes_max);
-        let one = match shard.0.partitions.opened(read.id) {
-            // It was deleted: nothing will come of waiting for it.
-            Some(partition) if !partition.log().is_open() => Err(FetchFault::NotLeader),
-            Some(partition) => {
-                let allowed = throttle::allowed(shard, &partition, read.id, call.replica);
-                let bytes_max = bytes_max.min(allowed);
-                let one = read_one(shard, &partition, call.replica, read, bytes_max).await;
-                if one.is_err() && partition.is_damaged() {
-                    shard.0.partitions.renew_soon(shard, read.id);
-                }
-                one
-            }
-            None => Err(FetchFault::NotLeader),
-        };
-        if let Ok((pieces, ..)) = &one {
-            let bytes: usize = pieces.iter().map(Piece::size).sum();
-            left = left.saturating_sub(bytes);
-        }
-        found.push(one);
-        shard.env().turn().await;
-    }
-    found
-}
-
-/// Nothing is read where `bytes_max` is 0: the replica has to wait.
-async fn read_one<E: NetEnv>(
-    shard: &Shard<E>,
-    partition: &Partition<E>,
-    replica: BrokerId,
-    read: &Read,
-    bytes_max: usize,
-) -> ReadOne {
-    let (epoch, from) = (read.leader_epoch, read.from);
-    partition.may_show(replica, epoch)?;
-    raise(&shard.metrics().partition_reads, 1);
-    if bytes_max == 0 || from == partition.log().end() {
-        return Ok((Vec::new(), from, partition.head()));
-    }
-    // Only a replica that catches up gets a span: batches above the high watermark may be truncated.
-    let (pieces, next) = match partition.span(from, bytes_max, Isolation::Uncommitted).await {
-        Some(span) => (vec![span.piece], span.next),
-        None => {
-            let chunk = partition.replica_read(replica, epoch, from, bytes_max, true).await?;
-            (chunk.slices.into_iter().map(Piece::Memory).collect(), chunk.next)
-        }
-    };
-    let bytes = pieces.iter().map(Piece::size).sum();
-    if bytes > 0 {
-        throttle::spend(shard, partition, read.id, replica, bytes);
-    }
-    Ok((pieces, next, partition.head()))
-}
-
-/// The watches that signal a partition's next change; `None` if it has already changed.
-fn next_events<E: NetEnv>(shard: &Shard<E>, wait: &Wait) -> Option<Events> {
-    let partition = shard.0.partitions.opened(wait.id)?;
-    if let Some(refilled) = throttle::wait(shard, &partition, wait.id, wait.replica) {
-        let next = refilled.value() + 1;
-        return Some(Events { urgent: [(); 2].map(|()| (refilled.clone(), next)), lazy: None });
-    }
-    let high_watermark = wait.told.high_watermark;
-    (Head { high_watermark, ..partition.head() } == wait.told).then(|| {
-        let growth = (partition.growth(), wait.from.value() + 1);
-        let deletion = (partition.deletions(), partition.deletions().value() + 1);
-        let lazy = Some((partition.watch(), high_watermark.value() + 1));
-        Events { urgent: [growth, deletion], lazy }
-    })
-}
-
-/// Waits until one of the partitions has news, or the time is up, or the shard stops.
-pub async fn grew<E: NetEnv>(shard: &Shard<E>, waits: &[Wait], wait_max: Duration) {
-    let mut all = vec![(shard.0.phase.stopping.clone(), 1)];
-    for wait in waits {
-        match next_events(shard, wait) {
-            Some(Events { urgent, lazy }) => all.extend(urgent.into_iter().chain(lazy)),
-            None => return,
-        }
-    }
-    let until = shard.env().now().after(wait_max);
-    future::or(wait::any(&all), shard.env().sleep_until(until)).await;
 }

@@ -25,6 +25,7 @@ use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::quota::Kind;
 use engine::time::Instant;
 use futures_lite::{FutureExt, future};
+use smallvec::SmallVec;
 
 use super::authentication::{Authentication, Intercepted, WIPED_FRAME_BYTES_MAX};
 use super::{Connection, End};
@@ -49,9 +50,7 @@ use crate::wire::fetch::FetchRequest;
 use crate::wire::produce::ProduceRequest;
 use crate::wire::sasl::SaslAuthenticateRequest;
 use crate::wire::share_fetch::ShareFetchRequest;
-use crate::wire::{
-    DecodeErrorKind, HeaderError, Message, Outgoing, Reader, RequestHeader, Run, lossy,
-};
+use crate::wire::{DecodeErrorKind, HeaderError, Message, Outgoing, Reader, RequestHeader, lossy};
 
 /// Responses that are ready together leave in one write, up to about this many bytes.
 const TOGETHER_BYTES_MAX: usize = 16 << 10;
@@ -309,7 +308,7 @@ impl<E: NetEnv> Connection<E> {
                 replica::leader::start(&self.shard, &session, request, context.correlation_id);
             return Pending::Replica(started.await);
         }
-        let fetch = fetch::start(&self.shard, context, request, |bytes| self.takes(bytes)).await;
+        let fetch = fetch::start(&self.shard, context, request).await;
         memory.held.resize(fetch.size());
         Pending::Fetch(fetch, memory, client.clone())
     }
@@ -357,7 +356,7 @@ impl<E: NetEnv> Connection<E> {
                         fetch.limit_wait(at.after(EXPIRED_WAIT_MAX).since(shard.env().now()));
                     }
                     let finish =
-                        pin!(fetch.serve(shard, &client, &self.account, &self.left, &self.tail));
+                        pin!(fetch.serve(shard, &client, &self.account, &self.left, &self.view));
                     Some(self.shard.metered(quotas.time(), finish).await)
                 }
                 Pending::Replica(request) => Some(request.finish(shard).await),
@@ -382,7 +381,7 @@ impl<E: NetEnv> Connection<E> {
 
     /// Answers a Produce, and with the same write the ready ones behind it. Returns their number.
     pub(super) async fn answer_produces(&self, first: Started<E>) -> Result<u64, End> {
-        let (mut responses, mut bytes, mut count) = (Vec::new(), 0, 0);
+        let (mut responses, mut bytes, mut count) = (SmallVec::<[Outgoing; 1]>::new(), 0, 0);
         let (key, mut ready, mut next) = (first.key, first.since, Some(first));
         let mut ended = Ok(());
         while let Some(Started {
@@ -516,13 +515,11 @@ impl<E: NetEnv> Connection<E> {
     /// Writes responses of so many `bytes`, and shows the guard their progress and their files.
     async fn write(&self, answers: &[Outgoing], bytes: usize) -> std::io::Result<()> {
         let mut memory = bytes;
-        for run in answers.iter().flat_map(Outgoing::runs) {
-            if let Run::File(region) = run {
-                // Its bytes are in the page cache. It takes a descriptor, and with TLS a buffer.
-                memory -=
-                    ((region.range.end - region.range.start) as usize).saturating_sub(SMALL_BYTES);
-                self.sent_files.borrow_mut().push(region.clone());
-            }
+        for region in answers.iter().flat_map(Outgoing::regions) {
+            // Its bytes are in the page cache. It takes a descriptor, and with TLS a buffer.
+            memory -=
+                ((region.range.end - region.range.start) as usize).saturating_sub(SMALL_BYTES);
+            self.sent_files.borrow_mut().push(region.clone());
         }
         let _held = self.account.hold(memory);
         let mut write = pin!(self.channel.write_frames(answers));

@@ -63,10 +63,8 @@ pub(super) async fn read<E: NetEnv>(
         route: Route::Leader,
         isolation,
     };
-    let part = read::read_and_watch(shard, None, reader, &[spec], bytes_max)
-        .await
-        .pop()
-        .expect("one for each spec");
+    let until = shard.env().now().after(read::OVERSIZED_WAIT_MAX);
+    let part = read::read_granted(shard, reader, &spec, bytes_max, Some(until)).await;
     let found = part.read.map_err(|fault| errors::of_fetch(&fault))?;
     Read::index(found).map_err(|error| {
         tracing::error!(%id, %error, "a partition could not be read for a share group");

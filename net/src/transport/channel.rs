@@ -8,6 +8,7 @@ use std::io::{self, IoSlice, Read, Write};
 use engine::env::Region;
 use engine::wait::Permit;
 use security::rustls;
+use smallvec::SmallVec;
 
 use crate::env::{NetEnv, Stream};
 use crate::limits::Tenant;
@@ -148,13 +149,16 @@ impl<E: NetEnv> Channel<E> {
 
     /// Writes frames from where their bytes lie.
     pub async fn write_frames(&self, frames: &[Outgoing]) -> io::Result<()> {
-        let mut parts = Vec::new();
-        for run in frames.iter().flat_map(Outgoing::runs) {
-            match run {
-                Run::Memory(bytes) => parts.push(IoSlice::new(bytes)),
-                Run::File(region) => {
-                    self.write_region(&mut parts, region).await?;
-                    parts.clear();
+        let runs_max = frames.iter().map(Outgoing::runs_max).sum();
+        let mut parts = SmallVec::<[IoSlice<'_>; 8]>::with_capacity(runs_max);
+        for frame in frames {
+            for run in frame.runs() {
+                match run {
+                    Run::Memory(bytes) => parts.push(IoSlice::new(bytes)),
+                    Run::File(region) => {
+                        self.write_region(&mut parts, region).await?;
+                        parts.clear();
+                    }
                 }
             }
         }

@@ -25,6 +25,11 @@ impl Frame {
         }
     }
 
+    /// The whole buffer that it lies in, unless a clone of it exists.
+    pub(super) fn into_buffer(self) -> Option<Vec<u8>> {
+        self.bytes.into_buffer()
+    }
+
     /// Takes over a buffer whose request begins at `from`. `held` counts its memory, if given.
     pub fn new(bytes: Vec<u8>, from: usize, held: Option<Held>) -> Frame {
         assert!(from <= bytes.len());

@@ -4,6 +4,7 @@
 //! A large frame leaves with its buffer. In a stream of them each is received into a buffer of its
 //! own size, together with the length of the next, so that no byte is copied.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use security::zeroize::Zeroize;
@@ -55,6 +56,21 @@ fn hint(len: i32) -> &'static str {
         b"GET " | b"POST" | b"HEAD" | b"PUT " => " (this looks like HTTP)",
         [0x16, 3, ..] => " (this looks like TLS)",
         _ => "",
+    }
+}
+
+/// The buffer of a shard's last large frame. The next one takes it, and need not zero a new one.
+#[derive(Default)]
+pub(crate) struct Spare(RefCell<Vec<u8>>);
+
+impl Spare {
+    /// Drops a frame, and keeps its buffer if that is of use.
+    pub fn keep(&self, frame: Frame) {
+        let is_useful =
+            |it: &Vec<u8>| (LARGE_BYTES_MIN..=2 * GROW_BYTES_MAX).contains(&it.capacity());
+        if let Some(buffer) = frame.into_buffer().filter(is_useful) {
+            self.0.replace(buffer);
+        }
     }
 }
 
@@ -150,6 +166,19 @@ impl Inbox {
         (have + self.want()).saturating_sub(self.buffer.len().max(self.read_bytes))
     }
 
+    /// Takes the spare buffer, if the next read would need a new one of about its size.
+    pub(crate) fn reuse(&mut self, spare: &Spare) {
+        let (have, spare) = (self.end - self.start, &mut *spare.0.borrow_mut());
+        let needed = have + self.want();
+        if self.buffer.capacity() < needed && (needed..=2 * needed).contains(&spare.capacity()) {
+            let mut buffer = std::mem::take(spare);
+            buffer.resize(needed, 0);
+            buffer[..have].copy_from_slice(&self.buffer[self.start..self.end]);
+            (self.start, self.end, self.buffer) = (0, have, buffer);
+            self.count();
+        }
+    }
+
     /// The space for the next read; never empty.
     pub fn room(&mut self) -> &mut [u8] {
         if self.start == self.end {
@@ -160,6 +189,10 @@ impl Inbox {
             self.buffer.copy_within(self.start..self.end, 0);
             (self.start, self.end) = (0, have);
             if self.buffer.len() < have + want {
+                // An eighth more, so that the buffer also serves a slightly longer frame.
+                if self.buffer.capacity() < LARGE_BYTES_MIN && have + want > READ_BYTES {
+                    self.buffer.reserve_exact((have + want) / 8 * 9 - self.buffer.len());
+                }
                 self.buffer.resize(have + want, 0);
                 self.count();
             }
@@ -291,6 +324,26 @@ mod tests {
                 assert_eq!((taken.as_ptr(), taken.len()), (received_at, len));
             }
         }
+    }
+
+    #[test]
+    fn frames_of_similar_sizes_are_received_into_one_buffer() {
+        let (mut inbox, spare, mut places) = (Inbox::new(1 << 20), Spare::default(), Vec::new());
+        for (fill, len) in [(1, 40_000), (2, 40_000), (3, 30_000), (4, 41_000), (5, 40_000)] {
+            let sent = [(len as i32).to_be_bytes().as_slice(), &vec![fill; len]].concat();
+            let mut rest = &*sent;
+            while !rest.is_empty() {
+                inbox.reuse(&spare);
+                let count = std::io::Read::read(&mut rest, inbox.room()).unwrap();
+                inbox.filled(count);
+            }
+            let frame = inbox.take().unwrap().expect("it has arrived");
+            assert_eq!(&*frame, &sent[LEN_BYTES..]);
+            places.push(frame.as_ptr());
+            spare.keep(frame);
+            assert!(spare.0.borrow().capacity() > len);
+        }
+        assert!(places[1..].iter().all(|place| *place == places[1]));
     }
 
     #[test]

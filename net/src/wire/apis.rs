@@ -59,7 +59,21 @@ pub const API_VERSIONS: i16 = 18;
 
 /// The API with this key, if it is served here.
 pub fn lookup(key: i16) -> Option<&'static Api> {
-    APIS.binary_search_by_key(&key, |api| api.key).ok().map(|i| &APIS[i])
+    position(key).map(|at| &APIS[at])
+}
+
+/// Its position in [`APIS`].
+#[inline]
+pub(crate) fn position(key: i16) -> Option<usize> {
+    static POSITIONS: [u8; 128] = {
+        let (mut positions, mut at) = ([u8::MAX; 128], 0);
+        while at < APIS.len() {
+            positions[APIS[at].key as usize] = at as u8;
+            at += 1;
+        }
+        positions
+    };
+    POSITIONS.get(usize::try_from(key).ok()?).filter(|at| **at != u8::MAX).map(|&at| at.into())
 }
 
 /// The extension with this key.

@@ -126,12 +126,28 @@ impl Encoded {
     /// Joins the frame with the records that were announced as [`super::Records::Elsewhere`]:
     /// `records[slot]` are the slices of that slot, in order, in all exactly as long as announced.
     pub fn with_records(self, records: Vec<Vec<Piece>>) -> Outgoing {
+        let mut pieces = Vec::with_capacity(self.cuts.len());
         for cut in &self.cuts {
             let slices = records.get(cut.slot as usize).map_or(&[][..], Vec::as_slice);
             let len: usize = slices.iter().map(Piece::size).sum();
             assert_eq!(len, cut.len, "slot {} is as long as announced", cut.slot);
+            pieces.extend_from_slice(slices);
         }
-        Outgoing { encoded: self, records }
+        self.with_pieces(pieces)
+    }
+
+    /// The same for the pieces of all slots in one list, in the order in which the message announces them.
+    pub fn with_pieces(self, mut pieces: Vec<Piece>) -> Outgoing {
+        pieces.retain(|piece| piece.size() > 0);
+        let mut sizes = pieces.iter().map(Piece::size);
+        for cut in &self.cuts {
+            let mut len = 0;
+            while len < cut.len {
+                len += sizes.next().expect("each slot has its pieces");
+            }
+            assert_eq!(len, cut.len, "slot {} is as long as announced", cut.slot);
+        }
+        Outgoing { encoded: self, pieces }
     }
 }
 
@@ -168,7 +184,8 @@ pub enum Run<'o> {
 #[derive(Debug)]
 pub struct Outgoing {
     encoded: Encoded,
-    records: Vec<Vec<Piece>>,
+    /// Those of all cuts, in order. None is empty.
+    pieces: Vec<Piece>,
 }
 
 impl Outgoing {
@@ -198,15 +215,37 @@ impl Outgoing {
 
     /// Everything to be sent, in order.
     pub fn runs(&self) -> impl Iterator<Item = Run<'_>> {
-        self.encoded.parts().flat_map(|part| {
-            let (own, records) = match part {
-                Part::Bytes(bytes) => (Some(bytes), &[][..]),
-                Part::Records { slot, .. } => (None, &self.records[slot as usize][..]),
-            };
-            own.into_iter().map(Run::Memory).chain(records.iter().map(|piece| match piece {
+        let (bytes, mut cuts) = (&self.encoded.bytes, self.encoded.cuts.iter());
+        let (mut pieces, mut sent, mut left) = (self.pieces.iter(), 0, 0);
+        std::iter::from_fn(move || {
+            while left == 0 {
+                let cut = cuts.next();
+                let end = cut.map_or(bytes.len(), |cut| cut.at);
+                left = cut.map_or(0, |cut| cut.len);
+                if sent < end {
+                    return Some(Run::Memory(&bytes[std::mem::replace(&mut sent, end)..end]));
+                }
+                cut?;
+            }
+            let piece = pieces.next()?;
+            left -= piece.size();
+            Some(match piece {
                 Piece::Memory(slice) => Run::Memory(slice),
                 Piece::File(region) => Run::File(region),
-            }))
+            })
+        })
+    }
+
+    /// At least the number of its runs.
+    pub(crate) fn runs_max(&self) -> usize {
+        1 + self.encoded.cuts.len() + self.pieces.len()
+    }
+
+    /// The runs that are in the page cache.
+    pub(crate) fn regions(&self) -> impl Iterator<Item = &Region> {
+        self.pieces.iter().filter_map(|piece| match piece {
+            Piece::Memory(_) => None,
+            Piece::File(region) => Some(region),
         })
     }
 }
@@ -215,7 +254,7 @@ impl From<Encoded> for Outgoing {
     /// A frame that has no records elsewhere.
     fn from(encoded: Encoded) -> Self {
         assert!(encoded.cuts.is_empty(), "records elsewhere need `with_records`");
-        Outgoing { encoded, records: Vec::new() }
+        Outgoing { encoded, pieces: Vec::new() }
     }
 }
 

@@ -170,7 +170,8 @@ fn the_last_of_a_disk_is_for_deletions_and_a_few_repairs() {
 
 #[test]
 fn reads_that_find_only_a_longer_batch_use_up_a_fetch() {
-    Broker::start(1, 1, &[]).client(async |client| {
+    let broker = Broker::start(1, 1, &[]);
+    broker.client(async |client| {
         let on = client.connect().await;
         create(&on, 5, &[]).await;
         for (partition, bytes) in [(0, 10), (1, 3_000), (2, 3_000), (3, 3_000), (4, 10)] {
@@ -180,6 +181,11 @@ fn reads_that_find_only_a_longer_batch_use_up_a_fetch() {
             let frame = produce(partition, &builder.build().expect("uncompressed"));
             assert_eq!(base_of(&on.exchange(&frame).await.expect("an answer")), 0);
         }
+    });
+    // The cache would give the last partition's batch without a read.
+    broker.restart(engine::env::sim::End::Kill);
+    broker.client(async |client| {
+        let on = client.connect().await;
         for (max_bytes, expected) in [(7_000, 2), (6_000, 1)] {
             let of = |partition| fetch::RequestPartition {
                 partition,

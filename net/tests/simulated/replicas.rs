@@ -36,6 +36,8 @@ mod opening;
 mod racks;
 #[path = "replicas/responses.rs"]
 mod responses;
+#[path = "replicas/sessions.rs"]
+mod sessions;
 #[path = "replicas/thinned.rs"]
 mod thinned;
 #[path = "replicas/uncommitted.rs"]

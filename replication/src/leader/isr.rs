@@ -182,6 +182,7 @@ impl Leader {
         match self.proposal.as_ref().map(|proposal| proposal.stage) {
             Some(Stage::Asked | Stage::Voiding | Stage::Outdated) => return None,
             Some(Stage::Again(at) | Stage::Void(at)) => return Some(at),
+            None if self.peers.is_empty() => return None,
             None => {}
         }
         let behind = self.isr.iter().filter_map(|id| self.peers.get(id));

@@ -196,7 +196,7 @@ impl<E: Env> Mirroring<E> {
             let restarted = log.restart_at(start).await;
             if log.start() == log.end() {
                 inner.lead_with(|leader| leader.on_restarted(log.end(), inner.env.now()));
-                inner.start_following();
+                inner.await_durable();
             }
             restarted.map_err(refused)?;
         }
@@ -216,7 +216,7 @@ impl<E: Env> Mirroring<E> {
         if appended.is_ok() && self.partition.may_run_ahead() {
             inner.uncommitted.on_append(bytes);
         }
-        inner.start_following();
+        inner.await_durable();
         appended.map(|_| true).map_err(refused)
     }
 
@@ -278,7 +278,7 @@ impl<E: Env> Inner<E> {
         let inherited = self.inherited_transactions(epoch);
         let aborted = inherited.into_iter().try_for_each(|producer| self.abort(producer, epoch));
         self.lead_with(|leader| leader.on_append(self.log.end(), self.env.now()));
-        self.start_following();
+        self.await_durable();
         aborted?;
         if !self.has(Mutant::ProducersInherited) {
             self.log.forget_inherited_producers(epoch);

@@ -25,6 +25,7 @@ pub struct Notices(Rc<Inner>);
 
 struct Inner {
     noted: RefCell<BTreeSet<TopicPartition>>,
+    timed: RefCell<Vec<TopicPartition>>,
     /// Raised with each notice.
     count: Watch,
     deleting: Turns,
@@ -56,6 +57,7 @@ impl Notices {
         let uncommitted = Rc::new(OfShard::new(uncommitted_mib));
         Notices(Rc::new(Inner {
             noted: RefCell::default(),
+            timed: RefCell::default(),
             count: Watch::new(0),
             deleting,
             preparing: Turns::new(PREPARING_MAX),
@@ -69,6 +71,16 @@ impl Notices {
         if self.0.noted.borrow_mut().insert(id) {
             self.0.count.raise(self.0.count.value() + 1);
         }
+    }
+
+    pub(super) fn note_timed(&self, id: TopicPartition) {
+        self.0.timed.borrow_mut().push(id);
+    }
+
+    /// Takes the partitions for which the passing of time may matter: leaders that wait for a follower or for the
+    /// controller, and followers that have refused their leader. Call [`super::Partition::on_tick`] for each.
+    pub fn take_timed(&self) -> Vec<TopicPartition> {
+        self.0.timed.take()
     }
 
     pub(super) fn uncommitted(&self) -> Rc<OfShard> {

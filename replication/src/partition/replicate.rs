@@ -164,7 +164,7 @@ impl<E: Env> Partition<E> {
         }
     }
 
-    /// See [`crate::follower::Follower::take_refusal`]. Call it when [`super::Notices`] name this partition.
+    /// See [`crate::follower::Follower::take_refusal`]. Call it when [`super::Notices::take_timed`] names this partition.
     pub fn take_refusal(&self) -> Option<BrokerId> {
         self.0.replica.borrow_mut().follower_mut()?.take_refusal()
     }
@@ -201,6 +201,7 @@ impl<E: Env> Partition<E> {
                 if matches!(answer.outcome, Outcome::Diverging(_)) {
                     partition.notices.note(answer.id);
                 }
+                partition.set_timed();
                 self.after(pause)
             }
             Step::Truncate(to) => self.pause_for(Preparation::Truncate(to)),
@@ -278,7 +279,7 @@ impl<E: Env> Partition<E> {
                     follower.on_appended(answer.high_watermark, end);
                     Duration::ZERO
                 });
-                self.0.start_following();
+                self.0.await_durable();
                 self.taken()
             }
             Appending::Elsewhere => self.placed(),
@@ -364,7 +365,7 @@ impl<E: Env> Partition<E> {
                 _ => return Err("the log refuses the batch in which it starts".into()),
             }
         }
-        self.0.start_following();
+        self.0.await_durable();
         log.delete_before(start, start).await?;
         Ok(())
     }

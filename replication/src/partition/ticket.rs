@@ -82,6 +82,7 @@ impl Commit {
 
 impl Ticket {
     /// Whether the batch is already as durable as its acks require.
+    #[inline]
     pub fn is_done(&self) -> bool {
         let end = self.appended.end;
         self.reach.as_ref().is_none_or(|reach| match reach.all {

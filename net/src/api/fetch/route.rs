@@ -17,6 +17,7 @@ use crate::wire::fetch::FetchRequest;
 const DEBUGGING_CONSUMER: i32 = -2;
 
 /// The replicas that a client can read from.
+#[derive(Clone, PartialEq)]
 pub(super) enum Reach {
     Leader,
     /// Also in-sync followers. The client has this rack.

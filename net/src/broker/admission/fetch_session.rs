@@ -80,7 +80,7 @@ pub struct Session {
     /// Memory that the partitions take.
     bytes: usize,
     used: Instant,
-    /// Where the next response begins, so that a byte limit starves no partition.
+    /// See [`Sessions::wants`].
     rotation: usize,
 }
 
@@ -113,33 +113,22 @@ pub enum SessionError {
     TopicIds,
 }
 
-/// The partitions that one request reads.
-#[derive(Debug)]
+/// The part that a session plays in one request.
+#[derive(Clone, Copy, Debug)]
 pub struct Plan {
     /// The session id for the response; 0 for none.
     pub session: i32,
-    /// Whether the response holds only changes.
-    pub incremental: bool,
-    /// The partitions, in the order in which the byte limit is spent.
-    pub wants: Vec<(Key, Want)>,
+    /// The request's epoch, and that of the next one.
+    pub epoch: i32,
+    /// See `epoch`.
+    pub next_epoch: i32,
 }
 
-/// Up to this many partitions in a request, duplicates do no harm.
-const FEW: usize = 100;
-
-/// Each partition once, as it was named last (Kafka's `FetchRequest.fetchData` is a map).
-fn each_once(wants: Vec<(Key, Want)>) -> Vec<(Key, Want)> {
-    if wants.len() <= FEW {
-        return wants;
+impl Plan {
+    /// Whether the request and its response hold only changes.
+    pub fn is_incremental(&self) -> bool {
+        self.epoch > 0
     }
-    let last: BTreeMap<&Key, usize> =
-        wants.iter().enumerate().map(|(at, (key, _))| (key, at)).collect();
-    if last.len() == wants.len() {
-        return wants;
-    }
-    let mut places: Vec<usize> = last.into_values().collect();
-    places.sort_unstable();
-    places.into_iter().map(|at| wants[at].clone()).collect()
 }
 
 impl Sessions {
@@ -191,20 +180,20 @@ impl Sessions {
         self.sessions.insert(id, session);
     }
 
-    /// Plans a request's reads: `id` and `epoch` are its session fields, `random` a fresh number.
+    /// Applies a request: `id` and `epoch` are its session fields. `random` gives a fresh number.
     pub fn plan(
         &mut self,
         (tenant, now): (Tenant, Instant),
         (id, epoch): (i32, i32),
-        wants: Vec<(Key, Want)>,
-        forgotten: impl Iterator<Item = Key>,
-        random: u64,
+        wants: &[(Key, Want)],
+        forgotten: &[Key],
+        random: impl FnOnce() -> u64,
     ) -> Result<Plan, SessionError> {
+        let next_epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         if epoch <= 0 {
-            let wants = each_once(wants);
             self.take_own(id, tenant);
-            let session = if epoch == 0 { self.begin(tenant, now, &wants, random) } else { 0 };
-            return Ok(Plan { session, incremental: false, wants });
+            let session = if epoch == 0 { self.begin(tenant, now, wants, random()) } else { 0 };
+            return Ok(Plan { session, epoch, next_epoch });
         }
         let session = self.sessions.get_mut(&id).filter(|it| it.tenant == tenant);
         let session = session.ok_or(SessionError::Unknown(id))?;
@@ -216,36 +205,40 @@ impl Sessions {
         if known.is_some_and(|known| wants.iter().any(|(key, _)| by_id(key) != known)) {
             return Err(SessionError::TopicIds);
         }
-        session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
+        session.epoch = next_epoch;
         session.used = now;
         for key in forgotten {
-            if session.partitions.remove(&key).is_some() {
-                session.bytes -= bytes_of(&key);
-                self.bytes -= bytes_of(&key);
+            if session.partitions.remove(key).is_some() {
+                session.bytes -= bytes_of(key);
+                self.bytes -= bytes_of(key);
             }
         }
         for (key, want) in wants {
-            if let Some(known) = session.partitions.get_mut(&key) {
-                known.0 = want;
+            if let Some(known) = session.partitions.get_mut(key) {
+                known.0 = *want;
                 continue;
             }
             let is_full = session.partitions.len() >= SESSION_PARTITIONS_MAX;
-            let bytes = bytes_of(&key);
+            let bytes = bytes_of(key);
             if is_full || self.bytes + bytes > SESSIONS_BYTES_MAX {
                 self.take(id);
                 return Err(SessionError::Unknown(id));
             }
             session.bytes += bytes;
             self.bytes += bytes;
-            session.partitions.insert(key, (want, None));
+            session.partitions.insert(key.clone(), (*want, None));
         }
-        let mut wants: Vec<_> =
-            session.partitions.iter().map(|(key, (want, _))| (key.clone(), *want)).collect();
-        if !wants.is_empty() {
-            session.rotation = (session.rotation + 1) % wants.len();
-            wants.rotate_left(session.rotation);
-        }
-        Ok(Plan { session: id, incremental: true, wants })
+        Ok(Plan { session: id, epoch, next_epoch })
+    }
+
+    /// All partitions of a session. Each call begins with the next one, so that a byte limit starves none.
+    pub fn wants(&mut self, id: i32) -> Option<Vec<(Key, Want)>> {
+        let session = self.sessions.get_mut(&id)?;
+        let all = session.partitions.iter().map(|(key, (want, _))| (key.clone(), *want));
+        let mut wants = Vec::from_iter(all);
+        session.rotation = (session.rotation + 1) % wants.len().max(1);
+        wants.rotate_left(session.rotation);
+        Some(wants)
     }
 
     /// Records the offsets about to be reported for a partition. Returns whether they changed.
@@ -255,12 +248,6 @@ impl Sessions {
             Some((_, known)) => known.replace(seen) != Some(seen),
             None => true,
         }
-    }
-
-    /// Whether these offsets differ from the last reported ones. Records nothing.
-    pub fn would_be_news(&self, session: i32, key: &Key, seen: Reported) -> bool {
-        let known = self.sessions.get(&session).and_then(|session| session.partitions.get(key));
-        known.is_none_or(|(_, known)| *known != Some(seen))
     }
 
     fn has_room(&self, bytes: usize) -> bool {
@@ -345,7 +332,7 @@ mod tests {
             sessions.sessions.values_mut().for_each(|session| session.used = now);
             let mut begin = |random| {
                 let all = vec![(key(0), want(0))];
-                sessions.plan((tenant, now), (0, 0), all, [].into_iter(), random)
+                sessions.plan((tenant, now), (0, 0), &all, &[], || random)
             };
             (1..20).filter(|&random| begin(random).unwrap().session != 0).count()
         };
@@ -358,8 +345,7 @@ mod tests {
     #[test]
     fn another_client_can_neither_use_a_session_nor_end_it() {
         let (mut sessions, other) = (Sessions::new(2), (Tenant::of_key("other"), Instant::ZERO));
-        let mut plan =
-            |by, named| sessions.plan(by, named, vec![(key(0), want(0))], [].into_iter(), 7);
+        let mut plan = |by, named| sessions.plan(by, named, &[(key(0), want(0))], &[], || 7);
         let id = plan(at(0), (0, 0)).unwrap().session;
         assert_eq!(plan(other, (id, 1)).unwrap_err(), SessionError::Unknown(id));
         assert!(plan(other, (id, -1)).is_ok() && plan(at(0), (id, 1)).is_ok());
@@ -369,28 +355,29 @@ mod tests {
     fn a_session_remembers_changes_and_forgets_what_it_is_told_to() {
         let mut sessions = Sessions::new(2);
         let all = vec![(key(0), want(0)), (key(1), want(0))];
-        let plan = sessions.plan(at(0), (0, 0), all, [].into_iter(), 7).unwrap();
-        assert!(!plan.incremental && plan.session != 0 && plan.wants.len() == 2);
+        let plan = sessions.plan(at(0), (0, 0), &all, &[], || 7).unwrap();
+        assert!(!plan.is_incremental() && plan.session != 0);
         let id = plan.session;
 
-        let plan = sessions.plan(at(1), (id, 1), vec![(key(1), want(9))], [].into_iter(), 0);
-        let mut wants = plan.unwrap().wants;
+        let plan = sessions.plan(at(1), (id, 1), &[(key(1), want(9))], &[], || 0);
+        assert!(plan.unwrap().is_incremental());
+        let mut wants = sessions.wants(id).unwrap();
         wants.sort_by(|a, b| a.0.cmp(&b.0));
         assert_eq!(wants, [(key(0), want(0)), (key(1), want(9))]);
 
-        let wrong = sessions.plan(at(1), (id, 1), vec![], [].into_iter(), 0);
+        let wrong = sessions.plan(at(1), (id, 1), &[], &[], || 0);
         assert_eq!(wrong.unwrap_err(), SessionError::Epoch { found: 1, expected: 2 });
-        let plan = sessions.plan(at(1), (id, 2), vec![], [key(0)].into_iter(), 0).unwrap();
-        assert_eq!(plan.wants, [(key(1), want(9))]);
+        sessions.plan(at(1), (id, 2), &[], &[key(0)], || 0).unwrap();
+        assert_eq!(sessions.wants(id).unwrap(), [(key(1), want(9))]);
 
         let by_id = (TopicKey::Id(TopicId::random(1, 2)), 0);
-        let other = sessions.plan(at(1), (id, 3), vec![(by_id, want(0))], [].into_iter(), 0);
+        let other = sessions.plan(at(1), (id, 3), &[(by_id, want(0))], &[], || 0);
         assert_eq!(other.unwrap_err(), SessionError::TopicIds);
 
-        let closing = sessions.plan(at(1), (id, -1), vec![], [].into_iter(), 0).unwrap();
+        let closing = sessions.plan(at(1), (id, -1), &[], &[], || 0).unwrap();
         assert_eq!(closing.session, 0);
         assert!(sessions.is_empty());
-        let gone = sessions.plan(at(1), (id, 4), vec![], [].into_iter(), 0);
+        let gone = sessions.plan(at(1), (id, 4), &[], &[], || 0);
         assert_eq!(gone.unwrap_err(), SessionError::Unknown(id));
     }
 
@@ -398,14 +385,15 @@ mod tests {
     fn a_session_goes_on_elsewhere() {
         let (mut here, mut there) = (Sessions::new(1), Sessions::new(1));
         let all = vec![(key(0), want(0)), (key(1), want(0))];
-        let id = here.plan(at(0), (0, 0), all, [].into_iter(), 7).unwrap().session;
+        let id = here.plan(at(0), (0, 0), &all, &[], || 7).unwrap().session;
         there.put(id, here.take(id).unwrap());
         assert!(!here.has(id) && there.has(id));
         assert_eq!((here.bytes, there.bytes), (0, 2 * bytes_of(&key(0))));
-        let plan = there.plan(at(1), (id, 1), vec![], [key(0)].into_iter(), 0).unwrap();
-        assert_eq!(plan.wants, [(key(1), want(0))]);
+        there.plan(at(1), (id, 1), &[], &[key(0)], || 0).unwrap();
+        let wants = there.wants(id).unwrap();
+        assert_eq!(wants, [(key(1), want(0))]);
         assert_eq!(there.bytes, bytes_of(&key(1)));
-        let more = here.plan(at(0), (0, 0), plan.wants, [].into_iter(), 8).unwrap().session;
+        let more = here.plan(at(0), (0, 0), &wants, &[], || 8).unwrap().session;
         there.put(more, here.take(more).unwrap());
         assert!(!there.has(more), "the limit holds for those that move, too");
     }
@@ -414,27 +402,29 @@ mod tests {
     fn all_sessions_together_take_so_much_memory() {
         let mut sessions = Sessions::new(100);
         let by_id = |index| (TopicKey::Id(TopicId::random(1, 2)), index);
-        let all = |count: usize| (0..count as i32).map(|index| (by_id(index), want(0))).collect();
+        let all = |count: usize| {
+            (0..count as i32).map(|index| (by_id(index), want(0))).collect::<Vec<_>>()
+        };
         let mut begin =
-            |count| sessions.plan(at(0), (0, 0), all(count), [].into_iter(), 7).unwrap().session;
+            |count| sessions.plan(at(0), (0, 0), &all(count), &[], || 7).unwrap().session;
         let ids: Vec<_> = (0..10).map(|_| begin(SESSION_PARTITIONS_MAX)).collect();
         assert!(ids.iter().all(|&id| id != 0), "exactly as much as they may take");
         assert_eq!(begin(1), 0, "one more is served without a session");
         let more = vec![(by_id(-1), want(0))];
-        let full = sessions.plan(at(0), (ids[0], 1), more, [].into_iter(), 0);
+        let full = sessions.plan(at(0), (ids[0], 1), &more, &[], || 0);
         assert_eq!(full.unwrap_err(), SessionError::Unknown(ids[0]));
         assert_eq!(sessions.bytes, SESSIONS_BYTES_MAX / 10 * 9);
         // Names of topics that do not exist count, too.
         let named = |at: usize| (TopicKey::Name(format!("{at:0249}").into()), 0);
-        let long = (0..SESSION_PARTITIONS_MAX).map(|at| (named(at), want(0))).collect();
-        assert_eq!(sessions.plan(at(0), (0, 0), long, [].into_iter(), 7).unwrap().session, 0);
+        let long: Vec<_> = (0..SESSION_PARTITIONS_MAX).map(|at| (named(at), want(0))).collect();
+        assert_eq!(sessions.plan(at(0), (0, 0), &long, &[], || 7).unwrap().session, 0);
     }
 
     #[test]
     fn only_news_is_news() {
         let mut sessions = Sessions::new(1);
         let all = vec![(key(0), want(0))];
-        let id = sessions.plan(at(0), (0, 0), all, [].into_iter(), 7).unwrap().session;
+        let id = sessions.plan(at(0), (0, 0), &all, &[], || 7).unwrap().session;
         let seen = Reported { high_watermark: 5, log_start: 0 };
         assert!(sessions.is_news(id, &key(0), seen));
         assert!(!sessions.is_news(id, &key(0), seen));
@@ -445,11 +435,11 @@ mod tests {
     fn a_full_table_gives_no_session_unless_one_is_idle() {
         let mut sessions = Sessions::new(1);
         let all = || vec![(key(0), want(0))];
-        let first = sessions.plan(at(0), (0, 0), all(), [].into_iter(), 7).unwrap().session;
+        let first = sessions.plan(at(0), (0, 0), &all(), &[], || 7).unwrap().session;
         assert_ne!(first, 0);
-        let plan = sessions.plan(at(100), (0, 0), all(), [].into_iter(), 7).unwrap();
-        assert_eq!((plan.session, plan.wants.len()), (0, 1), "served without a session");
-        let second = sessions.plan(at(121), (0, 0), all(), [].into_iter(), 7).unwrap().session;
+        let plan = sessions.plan(at(100), (0, 0), &all(), &[], || 7).unwrap();
+        assert_eq!(plan.session, 0, "served without a session");
+        let second = sessions.plan(at(121), (0, 0), &all(), &[], || 7).unwrap().session;
         assert_ne!(second, 0);
         assert_eq!(sessions.len(), 1);
     }

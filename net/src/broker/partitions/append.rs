@@ -21,10 +21,12 @@ use engine::batch::{
 use engine::env::Queue;
 use engine::ids::TopicPartition;
 use engine::log::{AppendError, Aside};
-use engine::time::Instant;
+use engine::prefetch::ROUND_ITEMS_MAX;
+use engine::time::{Instant, Timestamp};
 use futures_lite::future;
 use replication::partition::{Guard, Refused};
 use replication::{Acks, Partition, Ticket};
+use smallvec::SmallVec;
 
 use crate::broker::calls::Reply;
 use crate::broker::deadline::in_time;
@@ -55,6 +57,11 @@ const RECOMPRESSED_SOON_BYTES_MAX: u64 = 2 << 20;
 
 /// Most batches of one call that are appended while the other calls of its shard wait.
 const IN_LANE_PARTS_MAX: usize = 8;
+
+/// A request offers other tasks a turn after this time, or after so many bytes. Each batch counts for some more.
+const TURN_EVERY: Duration = Duration::from_micros(100);
+const TURN_BYTES: usize = 64 << 10;
+const BATCH_WEIGHT_BYTES: usize = 4 << 10;
 
 /// First version that may carry zstd.
 const ZSTD_VERSION_MIN: i16 = 7;
@@ -136,8 +143,12 @@ pub struct ProduceCall {
     /// leave its bytes behind, and make room for the next one.
     pub timeout: Option<Duration>,
     /// The batches, in request order.
-    pub parts: Vec<Part>,
+    pub parts: Parts,
 }
+
+/// The batches of a request for one shard.
+pub type Parts = SmallVec<[Part; 1]>;
+type Tickets = SmallVec<[Result<Ticket, Failure>; 1]>;
 
 /// One partition's record set.
 pub struct Part {
@@ -155,9 +166,9 @@ pub async fn open_all<E: NetEnv>(
     partitions: impl Iterator<Item = TopicPartition>,
 ) {
     for id in partitions {
-        if shard.0.partitions.opened(id).is_none() {
+        if !shard.0.partitions.is_open(id) {
             // The append finds the error again and reports it.
-            let _ = shard.0.partitions.get(shard, id).await;
+            let _ = Box::pin(shard.0.partitions.get(shard, id)).await;
         }
     }
 }
@@ -168,7 +179,7 @@ pub struct Appending {
     /// How many bytes the rest of them may inflate to.
     inflatable: u64,
     /// Results of the batches handled so far.
-    appended: Vec<Result<Ticket, Failure>>,
+    appended: Tickets,
     /// Why the next one cannot be appended in this turn.
     blocked: Option<Wait>,
 }
@@ -204,14 +215,14 @@ impl Wait {
 }
 
 /// Batches that were appended, or refused, on their owner.
-pub struct Appended(pub(crate) Vec<Result<Ticket, Failure>>);
+pub struct Appended(pub(crate) Tickets);
 
 impl Appending {
     /// None of them is appended yet.
     pub fn new<E: NetEnv>(shard: &Shard<E>, call: ProduceCall) -> Appending {
         let inflatable = shard.options().limits.decompressed_bytes_max
             + call.frame.len() as u64 * INFLATED_PER_BYTE_MAX;
-        let appended = Vec::with_capacity(call.parts.len());
+        let appended = Tickets::with_capacity(call.parts.len());
         Appending { call, inflatable, appended, blocked: None }
     }
 
@@ -232,16 +243,26 @@ impl Appending {
 
     /// Appends batches up to the first that has to wait. Returns whether all are done.
     async fn begin<E: NetEnv>(&mut self, shard: &Shard<E>) -> bool {
-        while let Some(part) = self.call.parts.get(self.appended.len()) {
-            match try_append(shard, &self.call, part, &mut self.inflatable) {
+        let (mut loaded, mut worked, mut clocks) = (0, 0, Clocks::read(shard.env()));
+        let mut turned = clocks.now;
+        while let rest @ [part, ..] = &self.call.parts[self.appended.len()..] {
+            if self.appended.len() >= loaded {
+                shard.0.partitions.prefetch(rest.iter().map(|it| (it.id, it.range.len())));
+                loaded = self.appended.len() + ROUND_ITEMS_MAX;
+            }
+            let is_last = rest.len() == 1;
+            worked += part.range.len() + BATCH_WEIGHT_BYTES;
+            match try_append(shard, &self.call, part, &mut self.inflatable, &mut clocks) {
                 Ok(done) => self.push(shard, done),
                 Err(reason) => {
                     self.blocked = Some(reason);
                     return false;
                 }
             }
-            if self.call.parts.len() > 1 {
+            if !is_last && (worked >= TURN_BYTES || clocks.now.since(turned) >= TURN_EVERY) {
                 shard.env().turn().await;
+                (worked, clocks) = (0, Clocks::read(shard.env()));
+                turned = clocks.now;
             }
         }
         true
@@ -286,6 +307,19 @@ fn is_ahead_of_followers<E: NetEnv>(partition: &Partition<E>) -> bool {
     partition.is_too_far_ahead() && partition.admits(Acks::All).is_ok()
 }
 
+/// The time for consecutive batches. Reading a clock takes as long as some of their steps.
+struct Clocks {
+    /// The end of the last timed step.
+    now: Instant,
+    wall: Timestamp,
+}
+
+impl Clocks {
+    fn read(env: &impl NetEnv) -> Clocks {
+        Clocks { now: env.now(), wall: env.wall() }
+    }
+}
+
 /// The inputs for validating a batch.
 struct Target<E: NetEnv> {
     partition: Partition<E>,
@@ -298,6 +332,7 @@ fn target<E: NetEnv>(
     shard: &Shard<E>,
     call: &ProduceCall,
     part: &Part,
+    wall: Timestamp,
 ) -> Result<Target<E>, Failure> {
     if call.account.has_dropped.load(Ordering::Relaxed) {
         return Err(CLOSED);
@@ -316,7 +351,7 @@ fn target<E: NetEnv>(
         return Err(Failure::Request(ErrorCode::UnsupportedCompressionType, NO_ZSTD));
     }
     let config = partition.log().config();
-    let mut rules = config.rules(&shard.options().limits, shard.env().wall());
+    let mut rules = config.rules(&shard.options().limits, wall);
     if !shard.knows_time() {
         // The clock of this machine may be the one that is wrong.
         (rules.timestamps.before_max_ms, rules.timestamps.after_max_ms) = (u64::MAX, u64::MAX);
@@ -331,8 +366,9 @@ fn try_append<E: NetEnv>(
     call: &ProduceCall,
     part: &Part,
     inflatable: &mut u64,
+    clocks: &mut Clocks,
 ) -> Result<Result<Ticket, Failure>, Wait> {
-    let target = match target(shard, call, part) {
+    let target = match target(shard, call, part, clocks.wall) {
         Ok(target) => target,
         Err(failure) => return Ok(Err(failure)),
     };
@@ -341,7 +377,7 @@ fn try_append<E: NetEnv>(
     }
     match Wait::next(&target.partition, None) {
         Some(reason) => Err(reason),
-        None => in_turn(shard, call, part, target, inflatable).ok_or(Wait::Thread),
+        None => in_turn(shard, call, part, target, inflatable, &mut clocks.now).ok_or(Wait::Thread),
     }
 }
 
@@ -352,9 +388,9 @@ fn in_turn<E: NetEnv>(
     part: &Part,
     Target { partition, rules, how }: Target<E>,
     inflatable: &mut u64,
+    now: &mut Instant,
 ) -> Option<Result<Ticket, Failure>> {
     let bytes = &call.frame[part.range.clone()];
-    let begun = shard.env().now();
     let most = IN_TURN_BYTES_MAX.min(*inflatable);
     let mut left = most;
     let checked = check_within(bytes, &rules, &mut left);
@@ -374,9 +410,9 @@ fn in_turn<E: NetEnv>(
         None => Ok(checked),
     });
     let stored = stored.map_err(Failure::from);
-    let checked = shard.took(ProduceRequest::KEY, Stage::Check, begun);
+    let checked = shard.took(ProduceRequest::KEY, Stage::Check, *now);
     let ticket = stored.and_then(|stored| append(shard, &partition, &stored, call, part.guard));
-    shard.took(ProduceRequest::KEY, Stage::Write, checked);
+    *now = shard.took(ProduceRequest::KEY, Stage::Write, checked);
     Some(ticket)
 }
 
@@ -389,13 +425,16 @@ async fn append_after<E: NetEnv>(
     inflatable: &mut u64,
     until: Instant,
 ) -> Result<Ticket, Failure> {
+    let target = || target(shard, call, part, shard.env().wall());
     if reason != Wait::Thread {
-        wait_for_room(shard, call.tenant, &target(shard, call, part)?.partition, until).await;
-        if let Some(done) = in_turn(shard, call, part, target(shard, call, part)?, inflatable) {
+        wait_for_room(shard, call.tenant, &target()?.partition, until).await;
+        if let Some(done) =
+            in_turn(shard, call, part, target()?, inflatable, &mut shard.env().now())
+        {
             return done;
         }
     }
-    let Target { partition, rules, how } = target(shard, call, part)?;
+    let Target { partition, rules, how } = target()?;
     let sent = || Sent(call.frame.clone(), part.range.clone());
     let mut scan = Header::peek(&sent()).map_or(Aside::Look, Aside::to_scan);
     let (kept, inflated) = loop {
@@ -554,17 +593,22 @@ impl Appended {
         let deadline = timeout.map(|timeout| shard.env().now().after(timeout));
         let mut outcomes = Vec::with_capacity(self.0.len());
         for ticket in self.0 {
-            let outcome = in_time(shard, deadline, done(ticket)).await;
-            outcomes.push(outcome.unwrap_or(Err(Failure::TimedOut)));
+            outcomes.push(outcome_of(shard, ticket, deadline).await);
         }
         outcomes
     }
 }
 
-/// Waits until a batch is as durable as its acks ask.
-pub(crate) async fn done(ticket: Result<Ticket, Failure>) -> Outcome {
+/// Waits until a batch is as durable as its acks ask, or for the deadline.
+pub(crate) async fn outcome_of<E: NetEnv>(
+    shard: &Shard<E>,
+    ticket: Result<Ticket, Failure>,
+    deadline: Option<Instant>,
+) -> Outcome {
     let ticket = ticket?;
-    ticket.done().await?;
+    if !ticket.is_done() {
+        in_time(shard, deadline, ticket.done()).await.ok_or(Failure::TimedOut)??;
+    }
     Ok(Done {
         base: ticket.appended.base.to_wire(),
         log_append_time: ticket.appended.log_append_time.0,

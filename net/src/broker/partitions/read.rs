@@ -1,5 +1,6 @@
-//! Reads partitions for Fetch on the shard that owns them: hot data without waiting, the rest from
-//! the device. A read arms its reader's ready set for the partition's next change.
+//! Reads partitions for Fetch on the shard that owns them: first from the cache, and then by
+//! [grants](crate::broker::admission::grants) from the files. The first read arms its reader's ready set for the
+//! partition's next change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,23 +9,24 @@ use engine::env::Piece;
 use engine::histogram::raise;
 use engine::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use engine::log::{Aborted, ReadError, Span};
+use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::time::Instant;
-use engine::wait;
-use futures_lite::future;
 use replication::leader::EpochMismatch;
 use replication::{Isolation, Partition};
+use smallvec::SmallVec;
 
+use crate::broker::admission::grants::Demand;
 use crate::broker::deadline::in_time;
 use crate::broker::partitions::Unavailable;
 use crate::broker::queues::Work;
-use crate::broker::ready_set::{Events, Watcher};
+use crate::broker::ready_set::{Events, Ready, Watcher};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};
 use crate::transport::budget::{Account, Held};
 
 /// Longest wait of a Fetch behind other reads of batches that exceed their limit.
-const OVERSIZED_WAIT_MAX: Duration = Duration::from_millis(500);
+pub(crate) const OVERSIZED_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The client of a read.
 #[derive(Clone)]
@@ -83,11 +85,14 @@ pub struct ReadPart {
     pub read: Result<Found, Fault>,
 }
 
+/// The batches of one partition. Those of the cache lie in one or two runs, mostly.
+pub type Pieces = SmallVec<[Piece; 2]>;
+
 /// Whole batches.
 #[derive(Debug, Default)]
 pub struct Found {
     /// In order.
-    pub pieces: Vec<Piece>,
+    pub pieces: Pieces,
     /// Their length.
     pub bytes: usize,
     /// The offset behind them, if there are any.
@@ -119,53 +124,91 @@ pub enum Fault {
     Read(#[from] ReadError),
 }
 
-/// Partitions whose growth is awaited, with the offset from which the client reads.
-pub struct Growth {
-    /// Each with the end that was already seen.
-    pub partitions: Vec<(TopicPartition, Offset)>,
-    /// Which end that is.
-    pub isolation: Isolation,
-    /// For at most so long.
-    pub wait_max: Duration,
+/// The read of one partition of a Fetch.
+pub(crate) struct SlotRead {
+    /// See [`Ready::slot`].
+    pub slot: u32,
+    /// The order in which the byte limit is spent.
+    pub rank: u64,
+    pub spec: ReadSpec,
+    pub part: ReadPart,
 }
 
-/// Reads partitions of this shard, in this order, up to about `bytes_max` in all. The first batch found is
-/// given even if it is longer, unless memory is short or too many such batches are being read.
-pub async fn read<E: NetEnv>(
-    shard: &Shard<E>,
-    tenant: Tenant,
-    specs: &[ReadSpec],
-    bytes_max: usize,
-) -> Vec<ReadPart> {
-    let reader = Reader { tenant, account: shard.0.budget.account(tenant) };
-    read_and_watch(shard, None, &reader, specs, bytes_max).await
-}
-
-/// Like [`read`]. The `watcher` learns of each change after the offsets that are returned.
-pub(crate) async fn read_and_watch<E: NetEnv>(
-    shard: &Shard<E>,
-    watcher: Option<&Arc<Watcher<E>>>,
-    reader: &Reader,
-    specs: &[ReadSpec],
-    bytes_max: usize,
-) -> Vec<ReadPart> {
-    // `wasted`: the limits of reads that found only a longer batch. They have cost as much as full ones.
-    let (mut taken, mut wasted, mut until) = (0, 0, None);
-    let mut parts = Vec::with_capacity(specs.len());
-    for spec in specs {
-        let left = bytes_max.saturating_sub(taken + wasted);
-        let left = left.min(spec.bytes_max);
-        let mut part = read_one(shard, watcher, spec, left, None).await;
-        if taken == 0 && part.has_more(spec) {
-            let until = *until.get_or_insert_with(|| shard.env().now().after(OVERSIZED_WAIT_MAX));
-            part = Box::pin(read_oversized(shard, reader, until, spec, left)).await.unwrap_or(part);
-        }
-        wasted += if part.has_more(spec) { left } else { 0 };
-        taken += part.bytes();
-        parts.push(part);
-        shard.env().turn().await;
+impl SlotRead {
+    /// A read that has not run yet.
+    pub fn new(slot: u32, rank: u64, spec: ReadSpec) -> SlotRead {
+        SlotRead { slot, rank, spec, part: ReadPart::unavailable(Unavailable::Unknown) }
     }
-    parts
+
+    pub fn demand(&self) -> Demand {
+        let (bytes, has_more) = (self.part.bytes(), self.part.has_more(&self.spec));
+        Demand { bytes, has_more, bytes_max: self.spec.bytes_max }
+    }
+}
+
+/// Finds the offsets of partitions of this shard, and their batches in the cache, up to `bytes_max` in all. The
+/// `watcher` learns of each change after those offsets.
+pub(crate) async fn read_cached<E: NetEnv>(
+    shard: &Shard<E>,
+    watcher: &Arc<Watcher<E>>,
+    reads: &mut [SlotRead],
+    bytes_max: usize,
+) {
+    let (watches, mut left) = (watcher.on(shard), bytes_max);
+    for (number, round) in reads.chunks_mut(ROUND_ITEMS_MAX).enumerate() {
+        if number > 0 {
+            shard.env().turn().await;
+        }
+        shard.0.partitions.prefetch(round.iter().map(|read| (read.spec.id, 0)));
+        for SlotRead { slot, spec, part, .. } in round {
+            let partition = match readable(shard, spec).await {
+                Ok(partition) => partition,
+                Err(why) => {
+                    *part = ReadPart::unavailable(why);
+                    continue;
+                }
+            };
+            *part = ReadPart::of(shard, &partition, spec);
+            let events = next_events(&partition, spec.isolation);
+            watches.arm(Ready { id: spec.id, slot: *slot }, events);
+            // Batches came while nobody watched, and the journal still lingers over them.
+            if partition.log().end() > part.high_watermark {
+                partition.log().hurry();
+            }
+            let (bytes_max, has_more) = (left.min(spec.bytes_max), part.has_more(spec));
+            if let Some(found) = part.read.as_mut().ok().filter(|_| has_more && bytes_max > 0) {
+                let next = partition.read_cached(spec.from, bytes_max, spec.isolation, |slice| {
+                    found.bytes += slice.len();
+                    found.pieces.push(Piece::Memory(slice));
+                });
+                found.next = next.filter(|_| found.bytes > 0);
+                if next.is_none() && partition.log().is_cached(spec.from) {
+                    let read =
+                        Box::pin(read_batches(shard, &partition, spec, bytes_max, None)).await;
+                    part.set(&partition, read);
+                }
+                left = left.saturating_sub(part.bytes());
+            }
+        }
+    }
+}
+
+/// Reads a partition of this shard from wherever its batches are, up to about `bytes_max`. With `first_until`, its
+/// first batch is given even if it is longer, unless memory is short or others like it are being read until then.
+pub(crate) async fn read_granted<E: NetEnv>(
+    shard: &Shard<E>,
+    reader: &Reader,
+    spec: &ReadSpec,
+    bytes_max: usize,
+    first_until: Option<Instant>,
+) -> ReadPart {
+    let mut part = read_one(shard, spec, bytes_max, None).await;
+    if let Some(until) = first_until.filter(|_| part.bytes() == 0 && part.has_more(spec)) {
+        part =
+            Box::pin(read_oversized(shard, reader, until, spec, bytes_max)).await.unwrap_or(part);
+    }
+    shard.env().turn().await;
+    part
 }
 
 /// Reads a first batch of any length. No Fetch has reserved memory or time for that, so these reads
@@ -188,66 +231,72 @@ async fn read_oversized<E: NetEnv>(
         shard.hit(Limit::RequestMemory, reader.tenant);
         return None;
     }
-    let part = read_one(shard, None, spec, bytes_max, Some(reader)).await;
+    let part = read_one(shard, spec, bytes_max, Some(reader)).await;
     shard.env().turn().await;
     Some(part)
 }
 
-/// Gives a batch that is longer than `bytes_max` only if `oversized_for` names who asks for it.
+/// The partition, if this broker may serve the read.
+async fn readable<E: NetEnv>(
+    shard: &Shard<E>,
+    spec: &ReadSpec,
+) -> Result<Partition<E>, Unavailable> {
+    let partitions = &shard.0.partitions;
+    let partition = match partitions.opened(spec.id).filter(|_| !shard.0.phase.gate.is_closed()) {
+        Some(partition) => partition,
+        None => Box::pin(partitions.get(shard, spec.id)).await?,
+    };
+    let may_follow = spec.route == Route::AnyReplica && partition.followed().is_some();
+    if partition.is_leader() || may_follow { Ok(partition) } else { Err(Unavailable::NotLeader) }
+}
+
 async fn read_one<E: NetEnv>(
     shard: &Shard<E>,
-    watcher: Option<&Arc<Watcher<E>>>,
     spec: &ReadSpec,
     bytes_max: usize,
     oversized_for: Option<&Reader>,
 ) -> ReadPart {
-    let partition = match shard.0.partitions.get(shard, spec.id).await {
-        Ok(partition) if partition.is_leader() => partition,
-        Ok(partition) if spec.route == Route::AnyReplica && partition.followed().is_some() => {
-            partition
-        }
-        Ok(_) => return ReadPart::unavailable(Unavailable::NotLeader),
-        Err(error) => return ReadPart::unavailable(error),
+    let partition = match readable(shard, spec).await {
+        Ok(partition) => partition,
+        Err(why) => return ReadPart::unavailable(why),
     };
-    let (high_watermark, last_stable) =
-        (partition.high_watermark(), partition.last_stable_offset());
-    let log_start = partition.log().start();
-    raise(&shard.metrics().partition_reads, 1);
-    if let Some(watcher) = watcher {
-        watcher.watch(shard, spec.id, Some(next_events(&partition, spec.isolation)));
-        // Batches came while nobody watched, and the journal still lingers over them.
-        if partition.log().end() > high_watermark {
-            partition.log().hurry();
-        }
+    let mut part = ReadPart::of(shard, &partition, spec);
+    if part.has_more(spec) {
+        part.set(&partition, read_batches(shard, &partition, spec, bytes_max, oversized_for).await);
     }
-    let is_follower = !partition.is_leader();
-    let answer = |read| match read {
-        // A follower may be behind. Only the leader can tell a client that its offset is wrong.
-        Ok(Found { diverging: Some(_), .. }) | Err(Fault::Read(ReadError::OutOfRange { .. }))
-            if is_follower =>
-        {
-            ReadPart::unavailable(Unavailable::NotLeader)
-        }
-        read => ReadPart { high_watermark, last_stable, log_start, read },
-    };
-    if let Err(error) = partition.check_epoch(spec.leader_epoch) {
-        return answer(Err(error.into()));
-    }
+    part
+}
+
+/// The result of a read that finds no batches: an error, a referral, or nothing.
+fn examine<E: NetEnv>(partition: &Partition<E>, spec: &ReadSpec) -> Result<Found, Fault> {
+    partition.check_epoch(spec.leader_epoch)?;
     if let Some(epoch) = spec.last_fetched_epoch
         && let Some(end) = partition.end_of_epoch(epoch)
         && (end.epoch < epoch || end.end < spec.from)
     {
-        let diverging = Some((end.epoch, end.end));
-        return answer(Ok(Found { diverging, ..Found::default() }));
+        return Ok(Found { diverging: Some((end.epoch, end.end)), ..Found::default() });
     }
     if let Route::Prefer(follower) = spec.route
         && partition.can_serve(follower, spec.from)
     {
-        return answer(Ok(Found { preferred: Some(follower), ..Found::default() }));
+        return Ok(Found { preferred: Some(follower), ..Found::default() });
     }
-    if spec.from == partition.log().end() {
-        return answer(Ok(Found::default()));
+    let (asked, start, end) = (spec.from, partition.log().start(), partition.log().end());
+    match (start..=end).contains(&asked) {
+        true => Ok(Found::default()),
+        false => Err(ReadError::OutOfRange { asked, start, end }.into()),
     }
+}
+
+/// Gives a batch that is longer than `bytes_max` only if `oversized_for` names who asks for it.
+async fn read_batches<E: NetEnv>(
+    shard: &Shard<E>,
+    partition: &Partition<E>,
+    spec: &ReadSpec,
+    bytes_max: usize,
+    oversized_for: Option<&Reader>,
+) -> Result<Found, Fault> {
+    let on_error = |error: &ReadError| shard.0.partitions.on_error(shard, spec.id, error);
     if let Some(span) = partition.span(spec.from, bytes_max, spec.isolation).await {
         let tail = partition.tail(span.next, bytes_max - span.piece.size(), spec.isolation);
         let mut found = Found::default();
@@ -256,51 +305,64 @@ async fn read_one<E: NetEnv>(
             found.next = Some(next);
             found.pieces.push(piece);
         }
-        return answer(Ok(found));
+        return Ok(found);
     }
     let read = partition.read(spec.from, bytes_max, oversized_for.is_some(), spec.isolation).await;
-    let chunk = match read {
-        Ok(chunk) => chunk,
-        Err(error) => {
-            shard.0.partitions.on_error(shard, spec.id, &error);
-            return answer(Err(error.into()));
-        }
-    };
+    let chunk = read.inspect_err(on_error)?;
     // No Fetch has reserved memory for such a batch. Without memory its client has to ask again.
     let held = match oversized_for.filter(|_| chunk.bytes > bytes_max) {
         Some(reader) if !reader.account.fetch_takes(chunk.bytes) => {
             shard.hit(Limit::RequestMemory, reader.tenant);
-            return answer(Ok(Found::default()));
+            return Ok(Found::default());
         }
         reader => reader.map(|reader| reader.account.hold(chunk.bytes)),
     };
     let aborted = match spec.isolation {
-        Isolation::Uncommitted => Vec::new(),
-        Isolation::Committed => match partition.aborted(&chunk).await {
-            Ok(Some(aborted)) => aborted,
-            Ok(None) => return answer(Ok(Found::default())),
-            Err(error) => {
-                shard.0.partitions.on_error(shard, spec.id, &error);
-                return answer(Err(error.into()));
-            }
-        },
+        Isolation::Uncommitted => Some(Vec::new()),
+        Isolation::Committed => partition.aborted(&chunk).await.inspect_err(on_error)?,
     };
+    let Some(aborted) = aborted else { return Ok(Found::default()) };
     let pieces = chunk.slices.into_iter().map(Piece::Memory).collect();
     let next = (chunk.bytes > 0).then_some(chunk.next);
-    answer(Ok(Found { next, pieces, bytes: chunk.bytes, aborted, held, ..Found::default() }))
+    Ok(Found { next, pieces, bytes: chunk.bytes, aborted, held, ..Found::default() })
 }
 
 /// The next changes of a partition that a consumer can see.
 fn next_events<E: NetEnv>(partition: &Partition<E>, isolation: Isolation) -> Events {
     let growth =
         |isolation| (partition.watch_for(isolation), partition.bound(isolation).value() + 1);
-    let deletion = (partition.deletions(), partition.deletions().value() + 1);
+    let deletions = partition.deletions();
+    let next_deletion = deletions.value() + 1;
     // Records of an open transaction change only the high watermark in the response.
     let lazy = (isolation == Isolation::Committed).then(|| growth(Isolation::Uncommitted));
-    Events { urgent: [growth(isolation), deletion], lazy }
+    Events { urgent: [growth(isolation), (deletions, next_deletion)], lazy }
 }
 
 impl ReadPart {
+    /// The offsets of a partition, without batches.
+    fn of<E: NetEnv>(shard: &Shard<E>, partition: &Partition<E>, spec: &ReadSpec) -> ReadPart {
+        raise(&shard.metrics().partition_reads, 1);
+        let (high_watermark, log_start) = (partition.high_watermark(), partition.log().start());
+        let last_stable = partition.log().last_stable(high_watermark);
+        let mut part =
+            ReadPart { high_watermark, last_stable, log_start, read: Ok(Found::default()) };
+        part.set(partition, examine(partition, spec));
+        part
+    }
+
+    fn set<E: NetEnv>(&mut self, partition: &Partition<E>, read: Result<Found, Fault>) {
+        match read {
+            // A follower may be behind. Only the leader can tell a client that its offset is wrong.
+            Ok(Found { diverging: Some(_), .. })
+            | Err(Fault::Read(ReadError::OutOfRange { .. }))
+                if !partition.is_leader() =>
+            {
+                *self = ReadPart::unavailable(Unavailable::NotLeader);
+            }
+            read => self.read = read,
+        }
+    }
+
     /// The end of what the client may see.
     pub(crate) fn end(&self, isolation: Isolation) -> Offset {
         match isolation {
@@ -314,10 +376,10 @@ impl ReadPart {
         self.read.as_ref().map_or(0, |found| found.bytes)
     }
 
-    /// Whether nothing was read, although there are records that the client may see.
-    fn has_more(&self, spec: &ReadSpec) -> bool {
-        spec.from < self.end(spec.isolation)
-            && matches!(self.read, Ok(Found { bytes: 0, diverging: None, preferred: None, .. }))
+    /// Whether the client may see records behind its batches.
+    pub(crate) fn has_more(&self, spec: &ReadSpec) -> bool {
+        matches!(self.read, Ok(Found { next, diverging: None, preferred: None, .. })
+            if next.unwrap_or(spec.from) < self.end(spec.isolation))
     }
 
     fn unavailable(why: Unavailable) -> ReadPart {
@@ -329,24 +391,4 @@ impl ReadPart {
             read: Err(why.into()),
         }
     }
-}
-
-/// Waits until one of the partitions has more than was seen, or the time is up, or the shard
-/// stops. A partition that ends meanwhile counts as grown: reading it tells why.
-pub async fn grew<E: NetEnv>(shard: &Shard<E>, growth: &Growth) {
-    let mut watches = vec![(shard.0.phase.stopping.clone(), 1)];
-    for &(id, seen) in &growth.partitions {
-        match shard.0.partitions.opened(id) {
-            Some(partition) => {
-                // Batches came while this consumer was away, and the journal still lingers over them.
-                if partition.log().end() > partition.high_watermark() {
-                    partition.log().hurry();
-                }
-                watches.push((partition.watch_for(growth.isolation), seen.value() + 1))
-            }
-            None => return,
-        }
-    }
-    let until = shard.env().now().after(growth.wait_max);
-    future::or(wait::any(&watches), shard.env().sleep_until(until)).await;
 }

@@ -1,7 +1,7 @@
 //! Tells one reader, a consumer or a follower, which of its partitions have changed, on any shard.
 //!
 //! It works like one-shot epoll. The owner of a partition arms its watches while it reads it
-//! ([`Watcher::watch`]). Each partition has its own waker, so an event costs the same however many are watched.
+//! ([`Watches::arm`]). Each partition has its own waker, so an event costs the same however many are watched.
 //! The waker puts the partition on a list that the shards share. The reader therefore knows of each change
 //! that was acknowledged to anybody, without asking another shard, and starts a wait without waking one.
 //!
@@ -16,14 +16,16 @@ use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
 
 use engine::ids::TopicPartition;
-use engine::wait::{self, Watch};
+use engine::wait::{Subscription, Watch};
 use futures_lite::future::{self, BoxedLocal};
 
+use super::table::IdMap;
 use crate::broker::calls::Awaited;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -37,6 +39,14 @@ pub struct Events {
     pub urgent: [(Watch, u64); 2],
     /// This one is only recorded, unless the reader waits for [`Urgency::Lazy`].
     pub lazy: Option<(Watch, u64)>,
+}
+
+/// A partition that has had an event.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ready {
+    pub id: TopicPartition,
+    /// The reader's own number for it. It stays the same for the life of the set.
+    pub slot: u32,
 }
 
 /// The class of an event. As an argument: the lowest class that counts.
@@ -65,19 +75,20 @@ pub struct Watcher<E: NetEnv> {
 
 struct State<E: NetEnv> {
     /// With their shards, in the order of their events.
-    urgent: Vec<(usize, TopicPartition)>,
-    lazy: BTreeSet<TopicPartition>,
+    urgent: Vec<(usize, Ready)>,
+    lazy: BTreeSet<Ready>,
     reader: Reader<E>,
     /// Of the reader and the relays, by shard. Each shard touches only its own.
     wakers: BTreeMap<usize, Waker>,
 }
 
 type Erased = Box<dyn Any + Send>;
-type Read<E> = Box<dyn FnOnce(Shard<E>, Vec<TopicPartition>) -> BoxedLocal<Erased> + Send>;
+type Read<E> = Box<dyn FnOnce(Shard<E>, Vec<Ready>) -> BoxedLocal<Erased> + Send>;
 
 enum Reader<E: NetEnv> {
     Awake,
-    Parked(Urgency, Read<E>),
+    /// Without a read if no other shard watches.
+    Parked(Urgency, Option<Read<E>>),
     /// This shard has had the first event, and its relay is woken.
     Claimed(usize, Read<E>),
     /// The relay runs the read.
@@ -89,12 +100,22 @@ enum Reader<E: NetEnv> {
 /// The armed watches on one shard, by the home and the number of their set.
 #[derive(Default)]
 struct Armed {
-    sets: RefCell<BTreeMap<(usize, u64), Waits>>,
+    sets: RefCell<BTreeMap<(usize, u64), Rc<RefCell<IdMap<Waits>>>>>,
     next_number: Cell<u64>,
 }
 
-/// Futures that were polled once, with a [`PartitionWaker`].
-type Waits = BTreeMap<TopicPartition, [Option<BoxedLocal<()>>; 2]>;
+/// The waits for one partition, each class with its [`PartitionWaker`].
+struct Waits {
+    urgent: ([Subscription; 2], Waker),
+    lazy: Option<(Subscription, Waker)>,
+}
+
+/// The watches of one set on one shard, for a series of reads.
+pub struct Watches<'w, E: NetEnv> {
+    watcher: &'w Arc<Watcher<E>>,
+    owner: usize,
+    waits: Rc<RefCell<IdMap<Waits>>>,
+}
 
 /// Removes a set's watches from one shard when it is dropped.
 struct Disarm<E: NetEnv> {
@@ -105,7 +126,7 @@ struct Disarm<E: NetEnv> {
 struct PartitionWaker<E: NetEnv> {
     watcher: Arc<Watcher<E>>,
     owner: usize,
-    id: TopicPartition,
+    ready: Ready,
     urgency: Urgency,
 }
 
@@ -125,7 +146,7 @@ impl<E: NetEnv> ReadySet<E> {
     }
 
     /// The end for a read on the shard `owner`.
-    pub fn watcher_on(&self, owner: usize) -> Arc<Watcher<E>> {
+    pub fn watcher_on(&self, owner: usize) -> &Arc<Watcher<E>> {
         let Disarm { shard, watcher } = &self.armed;
         if owner != watcher.home {
             self.relays.borrow_mut().entry(owner).or_insert_with(|| {
@@ -133,31 +154,35 @@ impl<E: NetEnv> ReadySet<E> {
                 shard.park(owner, async move |shard| relay(shard, watcher).await)
             });
         }
-        watcher.clone()
+        watcher
     }
 
-    /// The partitions that have had an event since the last call. One may be named twice.
-    pub fn take(&self, least: Urgency) -> Vec<TopicPartition> {
+    /// Gives `take` the partitions that have had an event since the last call. One may be named twice.
+    pub fn take(&self, least: Urgency, mut take: impl FnMut(Ready)) {
         let mut state = self.armed.watcher.lock();
-        let mut ids: Vec<_> = state.urgent.drain(..).map(|(_, id)| id).collect();
+        state.urgent.drain(..).for_each(|(_, ready)| take(ready));
         if least == Urgency::Lazy {
-            ids.extend(std::mem::take(&mut state.lazy));
+            std::iter::from_fn(|| state.lazy.pop_first()).for_each(take);
         }
-        ids
     }
 
     /// Waits for an event, or for `over`. If the event is on another shard, that shard takes its urgent
-    /// partitions off the list and runs `read` with them. A read that has begun is always awaited.
-    pub async fn wait<T: Send + 'static>(
+    /// partitions off the list and runs the read that `relayed` makes. A read that has begun is always awaited.
+    pub async fn wait<T: Send + 'static, R>(
         &self,
         least: Urgency,
         over: impl Future<Output = ()>,
-        read: impl AsyncFnOnce(&Shard<E>, &Arc<Watcher<E>>, Vec<TopicPartition>) -> T + Send + 'static,
-    ) -> Option<T> {
+        relayed: impl FnOnce() -> R,
+    ) -> Option<T>
+    where
+        R: AsyncFnOnce(&Shard<E>, &Arc<Watcher<E>>, Vec<Ready>) -> T + Send + 'static,
+    {
         let Disarm { shard, watcher } = &self.armed;
-        let its_watcher = watcher.clone();
-        let read: Read<E> = Box::new(move |shard, ids| {
-            Box::pin(async move { Box::new(read(&shard, &its_watcher, ids).await) as Erased })
+        let read = (!self.relays.borrow().is_empty()).then(|| -> Read<E> {
+            let (watcher, read) = (watcher.clone(), relayed());
+            Box::new(move |shard, ready| {
+                Box::pin(async move { Box::new(read(&shard, &watcher, ready).await) as Erased })
+            })
         });
         if !watcher.lock().park(least, read) {
             return None;
@@ -203,26 +228,14 @@ async fn relay<E: NetEnv>(shard: &Shard<E>, watcher: Arc<Watcher<E>>) {
 }
 
 impl<E: NetEnv> Watcher<E> {
-    /// Watches a partition of `shard`, in place of its earlier watches. `None`: it is ready already.
-    pub fn watch(self: &Arc<Self>, shard: &Shard<E>, id: TopicPartition, events: Option<Events>) {
-        {
-            let mut state = self.lock();
-            if matches!(state.reader, Reader::Gone) {
-                return;
-            }
-            state.lazy.remove(&id);
-        }
-        let owner = shard.0.index;
-        let waker = |urgency| {
-            Waker::from(Arc::new(PartitionWaker { watcher: self.clone(), owner, id, urgency }))
-        };
-        let Some(Events { urgent, lazy }) = events else { return waker(Urgency::Urgent).wake() };
-        let waits = [
-            arm(urgent, waker(Urgency::Urgent)),
-            lazy.and_then(|lazy| arm([lazy], waker(Urgency::Lazy))),
-        ];
+    /// Its watches on `shard`. Those of a set that has ended last only as long as the result.
+    pub fn on<'w>(self: &'w Arc<Self>, shard: &Shard<E>) -> Watches<'w, E> {
         let mut sets = shard.state::<Armed>().sets.borrow_mut();
-        sets.entry((self.home, self.number)).or_default().insert(id, waits);
+        let waits = match self.lock().reader {
+            Reader::Gone => Rc::default(),
+            _ => sets.entry((self.home, self.number)).or_default().clone(),
+        };
+        Watches { watcher: self, owner: shard.0.index, waits }
     }
 
     fn lock(&self) -> MutexGuard<'_, State<E>> {
@@ -248,28 +261,58 @@ impl<E: NetEnv> Watcher<E> {
     }
 }
 
-/// Registers `waker` with the watches for as long as the result lives, or wakes it at once.
-fn arm<const N: usize>(watches: [(Watch, u64); N], waker: Waker) -> Option<BoxedLocal<()>> {
-    let mut any: BoxedLocal<()> = Box::pin(async move { wait::any(&watches).await });
-    if any.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
-        return Some(any);
+impl<E: NetEnv> Watches<'_, E> {
+    /// Watches a partition, in place of its earlier watches.
+    pub fn arm(&self, ready: Ready, Events { urgent, lazy }: Events) {
+        let (watcher, owner) = (self.watcher, self.owner);
+        let waker = |urgency| {
+            Waker::from(Arc::new(PartitionWaker {
+                watcher: watcher.clone(),
+                owner,
+                ready,
+                urgency,
+            }))
+        };
+        let mut all = self.waits.borrow_mut();
+        let Waits { urgent: (subscriptions, wake), lazy: lazy_wait } =
+            all.entry(ready.id).or_insert_with(|| Waits {
+                urgent: (Default::default(), waker(Urgency::Urgent)),
+                lazy: None,
+            });
+        if lazy_wait.is_some() {
+            watcher.lock().lazy.remove(&ready);
+        }
+        let mut pairs = subscriptions.iter_mut().zip(urgent);
+        if !pairs.all(|(it, (watch, value))| it.renew(watch, value, wake)) {
+            subscriptions.iter_mut().for_each(Subscription::cancel);
+            wake.wake_by_ref();
+        }
+        let Some((watch, value)) = lazy else { return *lazy_wait = None };
+        let (subscription, wake) =
+            lazy_wait.get_or_insert_with(|| (Subscription::default(), waker(Urgency::Lazy)));
+        if !subscription.renew(watch, value, wake) {
+            wake.wake_by_ref();
+        }
     }
-    waker.wake();
-    None
 }
 
 impl<E: NetEnv> Wake for PartitionWaker<E> {
     fn wake(self: Arc<Self>) {
-        let ends_wait = self.watcher.lock().on_event(&self);
-        if ends_wait {
-            self.watcher.wake_on(self.owner);
-        }
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        let waker = {
+            let mut state = self.watcher.lock();
+            state.on_event(self).then(|| state.wakers.remove(&self.owner)).flatten()
+        };
+        waker.into_iter().for_each(Waker::wake);
     }
 }
 
 impl<E: NetEnv> State<E> {
     /// Parks the reader, unless it has an event to take.
-    fn park(&mut self, least: Urgency, read: Read<E>) -> bool {
+    fn park(&mut self, least: Urgency, read: Option<Read<E>>) -> bool {
         assert!(matches!(self.reader, Reader::Awake), "each wait runs to its end");
         let parks = self.urgent.is_empty() && (least == Urgency::Urgent || self.lazy.is_empty());
         if parks {
@@ -281,12 +324,12 @@ impl<E: NetEnv> State<E> {
     /// Records an event. Returns whether it ends the reader's wait.
     fn on_event(&mut self, event: &PartitionWaker<E>) -> bool {
         match event.urgency {
-            Urgency::Urgent => self.urgent.push((event.owner, event.id)),
-            Urgency::Lazy => _ = self.lazy.insert(event.id),
+            Urgency::Urgent => self.urgent.push((event.owner, event.ready)),
+            Urgency::Lazy => _ = self.lazy.insert(event.ready),
         }
         match std::mem::replace(&mut self.reader, Reader::Awake) {
             Reader::Parked(least, read) if event.urgency >= least => {
-                if event.owner != event.watcher.home {
+                if let Some(read) = read.filter(|_| event.owner != event.watcher.home) {
                     self.reader = Reader::Claimed(event.owner, read);
                 }
                 true
@@ -299,7 +342,7 @@ impl<E: NetEnv> State<E> {
     }
 
     /// The read that `owner` has claimed, with its urgent partitions.
-    fn begin_read(&mut self, owner: usize) -> Option<(Read<E>, Vec<TopicPartition>)> {
+    fn begin_read(&mut self, owner: usize) -> Option<(Read<E>, Vec<Ready>)> {
         match std::mem::replace(&mut self.reader, Reader::Reading) {
             Reader::Claimed(by, read) if by == owner => {
                 let own = self.urgent.extract_if(.., |(shard, _)| *shard == owner);

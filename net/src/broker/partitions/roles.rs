@@ -21,6 +21,8 @@ use crate::env::NetEnv;
 
 /// How often leaders are checked for lagging replicas.
 const TICK: Duration = Duration::from_millis(100);
+/// At so many ticks all partitions are checked, and at the others only those that are timed.
+const TICKS_PER_ROUND: u64 = 10;
 /// Partitions of one request to the controller.
 const CHANGES_MAX: usize = 10_000;
 /// Most requests in flight to the controller. Further changes collect for the next request: leaders
@@ -81,12 +83,13 @@ struct Sent {
 }
 
 /// Sends the ISR changes of this shard's leaders to the controller until the shard stops. `noted`
-/// are partitions that may have a change; every other leader is checked once per tick.
+/// are partitions that may have a change; those with a deadline are checked once per tick.
 pub async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
     let (mut begun, ended) = (0, Watch::new(0));
     // Kept until it is due. A busy broker gets notices all the time, so a tick that restarted with
     // each notice would never fire.
     let mut next = shard.env().now().after(TICK);
+    let mut ticks = 0;
     loop {
         if begun - ended.value() >= PROPOSING_MAX {
             let stopping = shard.0.phase.stopping.reach(1);
@@ -105,14 +108,18 @@ pub async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
             let _ = shard.0.phase.stopping.reach(1).await;
             true
         };
-        let all = future::or(stopping, future::or(tick, woken)).await;
-        if all {
+        let is_tick = future::or(stopping, future::or(tick, woken)).await;
+        if is_tick {
+            ticks += 1;
             next = shard.env().now().after(TICK);
         }
         if shard.0.phase.stopping.value() > 0 {
             return;
         }
-        let noted: BTreeSet<TopicPartition> = std::mem::take(&mut shard.0.isr.asks.borrow_mut());
+        let mut noted: BTreeSet<TopicPartition> = shard.0.isr.asks.take();
+        if is_tick {
+            noted.extend(shard.0.notices.take_timed());
+        }
         let now = shard.env().now();
         let mut wishes = Vec::new();
         let mut incomplete_leaders = BTreeMap::<_, Vec<_>>::new();
@@ -121,8 +128,11 @@ pub async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
             if let Some(leader) = partition.take_refusal() {
                 incomplete_leaders.entry(leader).or_default().push(id);
             }
+            if is_tick {
+                partition.on_tick();
+            }
         };
-        match all {
+        match is_tick && ticks % TICKS_PER_ROUND == 0 {
             true => shard.0.partitions.for_each(look),
             false => noted.into_iter().for_each(|id| {
                 let opened = shard.0.partitions.opened(id);

@@ -8,7 +8,7 @@ use net::transport::link::Link;
 
 use super::*;
 
-const LEADER: BrokerId = BROKERS[0];
+pub const LEADER: BrokerId = BROKERS[0];
 /// Batches in each measurement.
 const BATCHES: u64 = 40;
 
@@ -40,7 +40,7 @@ async fn cost_of(world: &World, work: impl Future<Output = ()>) -> Cost {
 }
 
 /// A topic that [`LEADER`] leads.
-async fn create(world: &World, partitions: i32, replicas: usize) -> Vec<TopicPartition> {
+pub async fn create(world: &World, partitions: i32, replicas: usize) -> Vec<TopicPartition> {
     let ids = waits::create_on(world, &BROKERS[..replicas], "t", partitions);
     let is_open = |id: &TopicPartition| {
         BROKERS[..replicas].iter().all(|&on| world.partition(on, *id).is_some())
@@ -62,7 +62,7 @@ fn append(world: &World, id: TopicPartition) -> Partition<SimEnv> {
     partition
 }
 
-async fn commit(world: &World, id: TopicPartition) {
+pub async fn commit(world: &World, id: TopicPartition) {
     let partition = append(world, id);
     partition.watch().reach(partition.log().end().value()).await.expect("it still leads");
 }

@@ -32,7 +32,7 @@ fn a_full_response_takes_no_batch_of_a_further_shard() {
             topics: (&topics).into(),
             ..Default::default()
         };
-        // The connections land on both shards. The shard of the first partition always gives a batch.
+        // The connections land on both shards. Only the first partition gives a batch beyond the limit.
         let mut counts = std::collections::BTreeSet::new();
         for _ in 0..8 {
             let mut link = world.connect(leader, PEERS).await;
@@ -40,7 +40,7 @@ fn a_full_response_takes_no_batch_of_a_further_shard() {
             let response: FetchResponse<'_> = answer.decode(VERSION).expect("an answer");
             counts.insert(response.topics.first().map_or(0, |topic| topic.partitions.len()));
         }
-        assert_eq!(counts, [1, 2].into());
+        assert_eq!(counts, [1].into());
     });
 }
 

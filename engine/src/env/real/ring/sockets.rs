@@ -72,17 +72,29 @@ impl Ring {
         skip: usize,
         has_more: bool,
     ) -> io::Result<usize> {
-        let mut vectors = super::super::syscalls::vectors(parts, skip);
+        let (socket, first) =
+            (Fd(socket.as_raw_fd()), parts.first().map_or(&[][..], |it| &it[skip..]));
+        let shortened;
+        let mut vectors = &parts[..parts.len().min(libc::UIO_MAXIOV as usize)];
+        if skip > 0 {
+            shortened = [&[IoSlice::new(first)], &vectors[1..]].concat();
+            vectors = &shortened;
+        }
         let more = if has_more || vectors.len() < parts.len() { libc::MSG_MORE } else { 0 };
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL | more;
         // SAFETY: zeros are a message without address, parts or control data.
-        let mut message: Box<libc::msghdr> = Box::new(unsafe { std::mem::zeroed() });
-        message.msg_iov = vectors.as_mut_ptr();
+        let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
+        // An `IoSlice` is an `iovec`, and the kernel only reads it.
+        message.msg_iov = vectors.as_ptr().cast_mut().cast();
         message.msg_iovlen = vectors.len() as _;
-        let entry =
-            opcode::SendMsg::new(Fd(socket.as_raw_fd()), &*message).flags(flags as u32).build();
-        // SAFETY: the operation owns the message and its vectors, and ends before the borrow of `parts`.
-        let mut sending = Scoped(unsafe { self.start(entry, (message, vectors)) });
+        let entry = match (vectors, i32::try_from(first.len())) {
+            ([_], Ok(len)) => {
+                opcode::Send::new(socket, first.as_ptr(), len as u32).flags(flags).build()
+            }
+            _ => opcode::SendMsg::new(socket, &message).flags(flags as u32).build(),
+        };
+        // SAFETY: the operation ends before the message, which is pinned in this future, and the borrow of `parts`.
+        let mut sending = Scoped(unsafe { self.start(entry, ()) });
         (&mut sending.0).await.0
     }
 
