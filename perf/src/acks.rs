@@ -30,6 +30,7 @@ use turns::{Bench, Plan, describe};
 mod batches;
 mod files;
 pub mod kafka;
+pub mod key_store;
 mod kill;
 mod others;
 pub mod promise;

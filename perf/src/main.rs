@@ -22,6 +22,7 @@ mod acls;
 mod broker;
 mod cluster;
 mod coordinator;
+mod counts;
 mod deliver;
 mod device;
 mod engine_log;
@@ -36,6 +37,7 @@ mod link;
 mod load;
 mod loopback;
 mod machine;
+mod matrix;
 mod page;
 mod produce;
 mod raw;
@@ -80,6 +82,10 @@ enum Command {
     Fetch(fetch::Args),
     /// Compare acks 0, 1 and all and batch sizes, also with Apache Kafka, and write a report
     Acks(Box<acks::Args>),
+    /// Kafka's Java clients on everyday workloads, for each ack mode, also on Apache Kafka, with a report
+    Matrix(matrix::Args),
+    /// Count the allocations, task polls and instructions of a Produce and a Fetch
+    Counts(counts::Args),
     /// Write the report of an `acks` run again, from its run.json
     Report(acks::ReportArgs),
     /// Compare two `acks` runs; exit with 1 if the second is worse beyond noise
@@ -115,7 +121,7 @@ enum Command {
 /// Blocks of the log are large and short-lived; glibc gives such memory back to the kernel and
 /// takes it again page by page.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: counts::Counting = counts::Counting;
 
 fn main() -> ExitCode {
     let outcome = match Line::parse().command {
@@ -123,6 +129,8 @@ fn main() -> ExitCode {
         Command::Produce(args) => produce::run(&args),
         Command::Fetch(args) => fetch::run(&args),
         Command::Acks(args) => acks::run(&args),
+        Command::Matrix(args) => matrix::run(&args),
+        Command::Counts(args) => counts::run(&args),
         Command::Report(args) => acks::report(&args),
         Command::Compare(args) => regression::run(&args),
         Command::Workload(args) => workload::run(&args),

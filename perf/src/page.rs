@@ -11,12 +11,12 @@ use crate::tables::{Sheet, find, rate_for_all, sheets};
 use crate::units;
 use chart::{Axis, Chart, Line};
 
-mod chart;
+pub mod chart;
 
 /// The page's style, except for its charts.
-const STYLE: &str = include_str!("page/style.css");
+pub const STYLE: &str = include_str!("page/style.css");
 /// The charts' style, in the page and in their own files.
-const CHART_STYLE: &str = include_str!("page/chart.css");
+pub const CHART_STYLE: &str = include_str!("page/chart.css");
 /// Percentiles at which a curve has a point: 1 in so many requests is slower.
 const ODDS: [f64; 15] =
     [1.0, 1.25, 1.6, 2.0, 3.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1e3, 3e3, 1e4];
@@ -96,7 +96,7 @@ pub fn plots(run: &Recording) -> Result<Vec<(String, String)>, PerfError> {
 }
 
 /// A section with charts; nothing without any.
-fn drawn(title: &str, words: &str, charts: &[Chart]) -> Markup {
+pub fn drawn(title: &str, words: &str, charts: &[Chart]) -> Markup {
     if charts.is_empty() {
         return html! {};
     }
@@ -172,7 +172,7 @@ fn throughput(run: &Recording, sweep: &Sweep) -> Result<Markup, PerfError> {
                     }
                 }
                 @if let Some(limit) = limit {
-                    h3 { "Buffered writes with fdatasync" }
+                    h3 { "Writes with fdatasync, without a broker" }
                     (bar(None, limit / most, &units::megabytes(limit), "device"))
                 }
             }
@@ -243,7 +243,8 @@ fn millis(nanos: u64) -> f64 {
     nanos.max(1) as f64 / 1e6
 }
 
-fn percentile_curve(latencies: &Latencies) -> Vec<(f64, f64)> {
+/// The points of a histogram that have enough samples: 1 in so many, and milliseconds.
+pub fn percentile_curve(latencies: &Latencies) -> Vec<(f64, f64)> {
     let enough = |odds: &f64| latencies.count() as f64 / odds >= BEYOND_MIN;
     let point = |odds: f64| (odds, millis(latencies.percentile((1.0 - 1.0 / odds) * 100.0)));
     ODDS.into_iter().filter(enough).map(point).collect()
@@ -303,7 +304,8 @@ fn series(run: &Recording) -> Vec<Chart> {
     )
 }
 
-fn table(sheet: &Sheet) -> Markup {
+/// A section with a table.
+pub fn table(sheet: &Sheet) -> Markup {
     html! {
         section {
             h2 { (sheet.title) }
@@ -353,7 +355,7 @@ fn disturbance(run: &Recording) -> (f64, f64) {
     (middle(|turn| turn.foreign), middle(|turn| turn.stolen))
 }
 
-fn date(seconds: u64) -> String {
+pub fn date(seconds: u64) -> String {
     let date = DateTime::from_timestamp(seconds as i64, 0).unwrap_or_default();
     date.format("%F %R").to_string()
 }

@@ -71,7 +71,7 @@ impl BatchRun {
     }
 }
 
-/// Buffered appends with `fdatasync`, without a broker.
+/// Writes with `fdatasync`, without a broker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Baseline {
     /// Files written at once.

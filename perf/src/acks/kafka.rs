@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::system::{Prepared, RETENTION_CHECK_MS};
+use super::key_store::KeyStore;
+use super::system::{Prepared, RETENTION_CHECK_MS, Ways};
 use crate::error::{PerfError, system};
 
 /// JVM options: those of `kafka-server-start.sh`, except for the size of the log.
@@ -19,27 +20,23 @@ const JAVA: [&str; 5] = [
 /// An arbitrary cluster id.
 const CLUSTER: &str = "cmluZ2JvbHQtcGVyZi1ydQ";
 
-/// Writes the settings of its nodes into `dir`, and formats their data directories there. `given` is a
-/// folder with its jars, if there is one. `ports`: for each node those of its clients (and replicas) and of
-/// its controller.
-pub fn prepare(
-    given: Option<&Path>,
-    dir: &Path,
-    ports: &[[u16; 2]],
-) -> Result<Prepared, PerfError> {
-    let jars = jars(given)?;
-    let voter = |(id, ports): (usize, &[u16; 2])| format!("{}@127.0.0.1:{}", id + 1, ports[1]);
+/// Writes the settings of its nodes into `dir`, and formats their data directories there. `ports`: for each node
+/// those of its clients (and replicas), of its controller, and for TLS.
+pub fn prepare(ways: &Ways, dir: &Path, ports: &[[u16; 3]]) -> Result<Prepared, PerfError> {
+    let jars = jars(ways.kafka.as_deref())?;
+    let voter = |(id, ports): (usize, &[u16; 3])| format!("{}@127.0.0.1:{}", id + 1, ports[1]);
     let voters: Vec<_> = ports.iter().enumerate().map(voter).collect();
     let (voters, replicas, in_sync) = (voters.join(","), ports.len(), ports.len().min(2));
     let mut lines = Vec::new();
-    for (id, [clients, controller]) in ports.iter().enumerate() {
+    for (id, [clients, controller, secure]) in ports.iter().enumerate() {
+        let (secure, keys) = KeyStore::settings(ways.key_store.as_ref(), *secure);
         let settings = dir.join(format!("kafka-{}.properties", id + 1));
         let text = format!(
             "process.roles=broker,controller\nnode.id={}\n\
              controller.quorum.voters={voters}\ncontroller.listener.names=CONTROLLER\n\
-             listeners=PLAINTEXT://127.0.0.1:{clients},CONTROLLER://127.0.0.1:{controller}\n\
-             advertised.listeners=PLAINTEXT://127.0.0.1:{clients}\n\
-             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+             listeners=PLAINTEXT://127.0.0.1:{clients},CONTROLLER://127.0.0.1:{controller}{secure}\n\
+             advertised.listeners=PLAINTEXT://127.0.0.1:{clients}{secure}\n{keys}\
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL\n\
              default.replication.factor={replicas}\nmin.insync.replicas={in_sync}\n\
              offsets.topic.replication.factor={replicas}\n\
              share.coordinator.state.topic.replication.factor={replicas}\n\

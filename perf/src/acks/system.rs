@@ -9,7 +9,10 @@ use std::time::{Duration, Instant};
 
 use net::client::Client;
 use net::wire::metadata::MetadataRequest;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
+use super::key_store::KeyStore;
 use super::stages::Scrape;
 use super::variant::Variant;
 use super::{kafka, ringbolt};
@@ -89,6 +92,9 @@ pub struct Ways {
     /// Where to create the data directories [default: the temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
+    /// Gives each node a further listener, with TLS and this key store.
+    #[arg(skip)]
+    pub key_store: Option<KeyStore>,
 }
 
 /// How to start a system.
@@ -107,6 +113,8 @@ pub struct System {
     pub about: String,
     /// Where its nodes listen.
     addresses: Vec<String>,
+    /// The first node's listener with TLS, if it has one.
+    secure_address: Option<String>,
     /// The nodes' admin listeners.
     admins: Vec<String>,
     /// The nodes that this program started.
@@ -174,6 +182,7 @@ impl System {
                 name,
                 about,
                 addresses,
+                secure_address: None,
                 admins,
                 nodes,
                 pids,
@@ -187,12 +196,13 @@ impl System {
         };
         let data = DataDir::new(ways.data.as_deref())?;
         let dir = data.path();
-        let ports = free_ports(4 * nodes)?;
-        let ports: Vec<&[u16]> = ports.chunks(4).collect();
+        let ports = free_ports(5 * nodes)?;
+        let ports: Vec<&[u16]> = ports.chunks(5).collect();
         let (name, prepared) = match wanted {
             Wanted::Kafka => {
-                let ports: Vec<_> = ports.iter().map(|ports| [ports[0], ports[1]]).collect();
-                ("kafka".to_owned(), kafka::prepare(ways.kafka.as_deref(), dir, &ports)?)
+                let ports: Vec<_> =
+                    ports.iter().map(|ports| [ports[0], ports[1], ports[4]]).collect();
+                ("kafka".to_owned(), kafka::prepare(ways, dir, &ports)?)
             }
             Wanted::Line { name, .. } if nodes > 1 => {
                 return Err(PerfError::Usage(format!("{name} has one node: no --nodes")));
@@ -212,13 +222,13 @@ impl System {
                     shards: variant.shards.or(ways.shards),
                     ..ways.clone()
                 };
-                let ports: Vec<_> = ports.iter().map(|p| [p[0], p[1], p[2]]).collect();
+                let ports: Vec<_> = ports.iter().map(|p| [p[0], p[1], p[2], p[4]]).collect();
                 let mut prepared = ringbolt::prepare(&ways, dir, &ports)?;
                 prepared.about += &format!(" and {}", variant.options);
                 (format!("ringbolt:{}", variant.options), prepared)
             }
             _ => {
-                let ports: Vec<_> = ports.iter().map(|p| [p[0], p[1], p[2]]).collect();
+                let ports: Vec<_> = ports.iter().map(|p| [p[0], p[1], p[2], p[4]]).collect();
                 ("ringbolt".to_owned(), ringbolt::prepare(ways, dir, &ports)?)
             }
         };
@@ -246,8 +256,18 @@ impl System {
         let pids = processes.iter().map(|node| node.child.id()).collect();
         let (nodes, data) = (processes, Some(data));
         let deletes_promptly = !matches!(wanted, Wanted::Line { .. });
-        let mut system =
-            System { name, about, addresses, admins, nodes, pids, deletes_promptly, data };
+        let secure_address = ways.key_store.as_ref().map(|_| address(&ports[0][4]));
+        let mut system = System {
+            name,
+            about,
+            addresses,
+            secure_address,
+            admins,
+            nodes,
+            pids,
+            deletes_promptly,
+            data,
+        };
         system.wait()?;
         Ok(system)
     }
@@ -260,6 +280,11 @@ impl System {
     /// Where it listens.
     pub fn address(&self) -> &str {
         &self.addresses[0]
+    }
+
+    /// Where it listens with TLS, if it was started with a key store.
+    pub fn secure_address(&self) -> Option<&str> {
+        self.secure_address.as_deref()
     }
 
     /// The system's current metrics, if it exports any.
@@ -322,6 +347,18 @@ impl System {
         }
         self.nodes.iter_mut().for_each(Process::end);
         Ok(())
+    }
+
+    /// Stops its nodes with SIGTERM, and waits for them. An instrumented binary writes its profile only then.
+    pub fn stop(mut self) {
+        for node in &mut self.nodes {
+            let _ = kill(Pid::from_raw(node.child.id() as i32), Signal::SIGTERM);
+        }
+        let begun = Instant::now();
+        let runs = |node: &mut Process| matches!(node.child.try_wait(), Ok(None));
+        while self.nodes.iter_mut().any(runs) && begun.elapsed() < PATIENCE {
+            thread::sleep(LOOK);
+        }
     }
 
     /// Starts it again after [`System::kill`], and waits until it serves.

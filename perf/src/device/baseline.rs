@@ -1,4 +1,5 @@
-//! The device's own limit: buffered appends with `fdatasync`, a thread for each file, no broker.
+//! The device's own limit: direct writes from a huge page into reserved space, each with `fdatasync`. It has a thread
+//! for each file, and no broker. A file system without direct I/O gets buffered writes.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -7,6 +8,8 @@ use std::path::Path;
 use std::sync::mpsc::{self, SyncSender};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use nix::fcntl::{FallocateFlags, FcntlArg, OFlag, fallocate, fcntl};
 
 use super::Device;
 use super::budget::{Budget, Retention};
@@ -22,11 +25,25 @@ const FILES: usize = 6;
 /// batches of 256 KiB.
 const WRITE_BYTES: usize = 1 << 20;
 
+const HUGE_PAGE_BYTES: usize = 2 << 20;
+
+/// A part of untouched `memory` that the kernel may back by a huge page. A write from one is a single segment for
+/// the device.
+#[allow(unsafe_code)]
+fn huge_page(memory: &mut [u8]) -> &mut [u8] {
+    let skipped = memory.as_ptr().align_offset(HUGE_PAGE_BYTES);
+    let page = &mut memory[skipped..][..HUGE_PAGE_BYTES];
+    // SAFETY: the advice changes no content. Small pages only cost speed.
+    unsafe { nix::libc::madvise(page.as_mut_ptr().cast(), page.len(), nix::libc::MADV_HUGEPAGE) };
+    page
+}
+
 /// Writes to unnamed files in `dir` for `time`.
 pub fn measure(dir: &Path, time: Duration, budget: Budget) -> Result<Baseline, PerfError> {
     let device = Device::under(dir);
-    let mut block = vec![0; WRITE_BYTES];
-    random_bytes(&mut block, &mut 1);
+    let mut memory = vec![0; 2 * HUGE_PAGE_BYTES];
+    let block = &mut huge_page(&mut memory)[..WRITE_BYTES];
+    random_bytes(block, &mut 1);
     device.quiesce()?;
     let begun = Instant::now();
     let appender = Appender { dir, block, until: begun + time, retention: budget.retention(FILES) };
@@ -51,7 +68,7 @@ pub fn measure(dir: &Path, time: Duration, budget: Budget) -> Result<Baseline, P
 
 struct Appender<'a> {
     dir: &'a Path,
-    block: Vec<u8>,
+    block: &'a [u8],
     until: Instant,
     retention: Retention,
 }
@@ -86,9 +103,13 @@ impl Appender<'_> {
             }
             segments.push_back(tempfile::tempfile_in(self.dir)?);
             let mut active = segments.back().expect("one was added");
+            if fcntl(active, FcntlArg::F_SETFL(OFlag::O_DIRECT)).is_ok() {
+                // Direct writes that extend a file are slower.
+                let _ = fallocate(active, FallocateFlags::empty(), 0, segment_bytes as i64);
+            }
             for _ in 0..segment_bytes.div_ceil(WRITE_BYTES as u64) {
                 let begun = Instant::now();
-                active.write_all(&self.block)?;
+                active.write_all(self.block)?;
                 active.sync_data()?;
                 let ended = Instant::now();
                 latencies.record((ended - begun).as_nanos() as u64);

@@ -69,6 +69,11 @@ impl Axis {
         Axis { unit: "of all requests", kind: Kind::Odds, from: 1.0, to: 1e4 }
     }
 
+    /// The same for records.
+    pub fn records() -> Axis {
+        Axis { unit: "of all records", ..Axis::odds() }
+    }
+
     /// Makes room for `values`.
     fn fit(&mut self, values: impl Iterator<Item = f64> + Clone) {
         let most = values.clone().fold(f64::MIN_POSITIVE, f64::max);

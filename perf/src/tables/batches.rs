@@ -64,7 +64,7 @@ pub fn sheet(run: &Recording, sweep: &Sweep) -> Result<Sheet, PerfError> {
             "device stall",
         ],
         rows,
-        note: "first: the first system. device: buffered appends, each followed by fdatasync, for at most 20 s. \
+        note: "first: the first system. device: direct writes from huge pages (buffered where the file system has none), each followed by fdatasync, for at most 20 s. \
                A broker that does not sync can exceed it until the page cache is full (see --sustain).",
     })
 }
