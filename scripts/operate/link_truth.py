@@ -125,6 +125,11 @@ def trial_stall(old: Cluster, new: Cluster) -> None:
     has(new.run("link", "status", "old", "--wait", "--stall-timeout", "1s", code=1), "nothing was copied for")
     ok("a wait for a source that is gone ends")
 
+    new.run("link", "failover", "old", "--topic", "orders", "--yes")
+    has(new.run("link", "promote", "old", "--all", "--yes", code=1), "may have more topics")
+    assert new.json("link", "delete", "old", "--yes")["unchecked"]
+    ok("without the source, no command claims that nothing stays behind")
+
 
 def trial_retention(old: Cluster, new: Cluster) -> None:
     writer = m.producer(old.bootstrap, {"batch.num.messages": 1})

@@ -238,6 +238,13 @@ impl LinkStatus {
         halted.chain(self.blocked.clone()).collect()
     }
 
+    /// Why [`LinkStatus::left_behind`] may lack topics, if it may.
+    pub fn unchecked(&self) -> Option<&str> {
+        let paused = self.link.paused.then_some("the link is paused");
+        let problem = self.problems.first().map(String::as_str);
+        problem.or(paused).or((!self.has_looked).then_some(wire::OUTDATED))
+    }
+
     /// Whether it lacks the results of the look that was asked for.
     fn is_outdated(&self) -> bool {
         !self.has_looked || self.problems.iter().any(|it| it == wire::OUTDATED)

@@ -108,11 +108,10 @@ impl Promote {
             text,
         )?;
         match rows.iter().filter(|(_, is_done, _)| !is_done).count() - excused {
-            0 if self.choice.all && !self.force && (status.link.paused || !status.has_looked) => {
-                Err(format!("{name} does not look at the source, which may have more topics")
-                    .into())
-            }
-            0 => Ok(()),
+            0 => match status.unchecked().filter(|_| self.choice.all && !self.force) {
+                Some(why) => Err(format!("the source may have more topics: {why}").into()),
+                None => Ok(()),
+            },
             left => Err(format!("{} {no}", plural(left, "topic")).into()),
         }
     }
@@ -271,11 +270,11 @@ impl Delete {
         admin::all(admin.move_mirrors(&name, &halted)?)?;
         admin.delete_link(&name)?;
         let mut text = format!("The link {name} is deleted. Its topics stay.");
-        let paused = status.link.paused.then_some("the link was paused");
-        if let Some(why) = status.problems.first().map(String::as_str).or(paused) {
+        let unchecked = status.unchecked();
+        if let Some(why) = unchecked {
             text += &format!("\nThe source was not checked for later records: {}", printable(why));
         }
-        connection.show(&json!({ "link": name }), text)
+        connection.show(&json!({ "link": name, "unchecked": unchecked }), text)
     }
 }
 
