@@ -55,11 +55,11 @@ def trial_latin1(cluster: Cluster) -> None:
 def trial_backfill(cluster: Cluster) -> None:
     m.create(cluster.bootstrap, "history", config={"segment.ms": str(HOUR_MS), "retention.ms": "-1"})
     writer, now_ms = m.producer(cluster.bootstrap, {"batch.num.messages": 1}), int(time.time() * 1000)
-    for hours in range(300, 0, -1):
-        writer.produce("history", str(hours), timestamp=now_ms - hours * HOUR_MS)
+    for hours in range(400, 0, -1):
+        writer.produce("history", str(hours).ljust(200), timestamp=now_ms - hours * HOUR_MS)
     assert writer.flush(60) == 0
     cluster.run("config", "set", "--topic", "history", f"retention.ms={24 * HOUR_MS}")
-    until(lambda: m.bounds(cluster.bootstrap, "history")[0] >= 300 - 27, "the end of the records that are too old")
+    until(lambda: m.bounds(cluster.bootstrap, "history")[0] >= 400 - 27, "the end of the records that are too old")
     assert int(m.read(cluster.bootstrap, "history")[0].value()) >= 23
     ok("after a backfill, retention leaves about its time")
 
