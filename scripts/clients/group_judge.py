@@ -202,7 +202,8 @@ class Judge:
             start, begin = polls[0]["offset"], holding.begin
             committed = max((o for time, o, _ in self.commits[p] if time < begin), default=0)
             told = max((offsets.get(p, 0) for _, answered, offsets in self.answers if answered < begin), default=0)
-            known = max((q.offset + 1 for q in self.polls[p] if q.time < polls[0]["time_ns"]), default=0)
+            began = polls[0]["time_ns"]
+            known = max((q.offset + 1 for q in self.polls[p] if q.time < began + self.slack_ns * (q.offset < start)), default=0)
             if not max(committed, told) <= start <= known + ((p, known) in self.dropped):
                 yield f"{m.name} began at {p}/{start}; {max(committed, told)} was committed, {known} read"
 

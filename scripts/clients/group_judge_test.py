@@ -131,5 +131,12 @@ for slack_ns, expected in [(15, set()), (14, {AT_LEAST})]:
     if (seen := judged(lines, [*answers, (10, 25, {0: 3})], slack_ns=slack_ns)) != expected:
         wrong += 1
         print(f"FAIL judge: a late line with a slack of {slack_ns}: {seen or 'nothing'} instead of {expected or 'nothing'}")
+# So may it be after the next owner's first. A start beyond what was ever read stays wrong.
+for is_read, slack_ns, is_seen in [(True, 5, False), (True, 4, True), (False, 500, True)]:
+    lines, answers = clean()
+    lines[A][5:] = [lines[A][5] | {"time_ns": 104}] * is_read + [lines[A][7] | {"time_ns": 104}]
+    if (START in judged(lines, [], slack_ns=slack_ns)) != is_seen:
+        wrong += 1
+        print(f"FAIL judge: a late line of the last owner, read: {is_read}, with a slack of {slack_ns}")
 print(f"{'FAIL' if wrong else 'ok  '} judge: {len(FAULTS)} faults are seen, each by its own checks, and none without a fault")
 sys.exit(1 if wrong else 0)
