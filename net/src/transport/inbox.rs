@@ -329,7 +329,7 @@ mod tests {
     #[test]
     fn frames_of_similar_sizes_are_received_into_one_buffer() {
         let (mut inbox, spare, mut places) = (Inbox::new(1 << 20), Spare::default(), Vec::new());
-        for (fill, len) in [(1, 40_000), (2, 40_000), (3, 30_000), (4, 41_000), (5, 40_000)] {
+        for (fill, len) in [(1, 40_000), (2, 41_000), (3, 30_000), (4, 44_000), (5, 40_000)] {
             let sent = [(len as i32).to_be_bytes().as_slice(), &vec![fill; len]].concat();
             let mut rest = &*sent;
             while !rest.is_empty() {
@@ -343,6 +343,7 @@ mod tests {
             spare.keep(frame);
             assert!(spare.0.borrow().capacity() > len);
         }
+        // The first buffer grew with its frame, and has no room for a longer one.
         assert!(places[1..].iter().all(|place| *place == places[1]));
     }
 
