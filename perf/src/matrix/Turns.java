@@ -70,13 +70,17 @@ public class Turns {
 
     void run() throws Exception {
         var consumers = new ArrayList<CompletableFuture<long[]>>();
+        var clients = new ArrayList<KafkaConsumer<byte[], byte[]>>();
         for (int i = 0; i < number("consumers"); i++) {
             var consumer = consumerAtEnd();
+            clients.add(consumer);
             consumers.add(CompletableFuture.supplyAsync(() -> consume(consumer), task -> new Thread(task).start()));
         }
         long[] acknowledged = produce();
         consumers.forEach(CompletableFuture::join);
         System.out.println("ended");
+        // This waits for their last fetches, which is no part of the turn.
+        clients.parallelStream().forEach(KafkaConsumer::close);
         for (long[] latencies : List.of(acknowledged, consumers.get(0).join())) {
             System.out.println(Arrays.stream(latencies).skip(unmeasured).mapToObj(Long::toString).collect(Collectors.joining(" ")));
         }
@@ -95,19 +99,17 @@ public class Turns {
     /** A value begins with its number and the time at which it was due. */
     long[] consume(KafkaConsumer<byte[], byte[]> consumer) {
         long[] latencies = new long[total];
-        try (consumer) {
-            long heard = System.nanoTime();
-            for (int count = 0; count < total; ) {
-                for (var record : consumer.poll(Duration.ofSeconds(1))) {
-                    var value = ByteBuffer.wrap(record.value());
-                    int number = value.getInt();
-                    if (latencies[number] != 0) throw new IllegalStateException("record " + number + " came twice");
-                    heard = System.nanoTime();
-                    latencies[number] = heard - value.getLong();
-                    count++;
-                }
-                if (System.nanoTime() - heard > PATIENCE_NANOS) throw new IllegalStateException(count + " of " + total + " records came");
+        long heard = System.nanoTime();
+        for (int count = 0; count < total; ) {
+            for (var record : consumer.poll(Duration.ofSeconds(1))) {
+                var value = ByteBuffer.wrap(record.value());
+                int number = value.getInt();
+                if (latencies[number] != 0) throw new IllegalStateException("record " + number + " came twice");
+                heard = System.nanoTime();
+                latencies[number] = heard - value.getLong();
+                count++;
             }
+            if (System.nanoTime() - heard > PATIENCE_NANOS) throw new IllegalStateException(count + " of " + total + " records came");
         }
         return latencies;
     }
