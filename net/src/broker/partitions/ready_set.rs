@@ -82,6 +82,8 @@ struct State<E: NetEnv> {
     wakers: BTreeMap<usize, Waker>,
 }
 
+/// The waits of one set on one shard.
+type SetWaits = Rc<RefCell<IdMap<Waits>>>;
 type Erased = Box<dyn Any + Send>;
 type Read<E> = Box<dyn FnOnce(Shard<E>, Vec<Ready>) -> BoxedLocal<Erased> + Send>;
 
@@ -100,7 +102,7 @@ enum Reader<E: NetEnv> {
 /// The armed watches on one shard, by the home and the number of their set.
 #[derive(Default)]
 struct Armed {
-    sets: RefCell<BTreeMap<(usize, u64), Rc<RefCell<IdMap<Waits>>>>>,
+    sets: RefCell<BTreeMap<(usize, u64), SetWaits>>,
     next_number: Cell<u64>,
 }
 
@@ -114,7 +116,7 @@ struct Waits {
 pub struct Watches<'w, E: NetEnv> {
     watcher: &'w Arc<Watcher<E>>,
     owner: usize,
-    waits: Rc<RefCell<IdMap<Waits>>>,
+    waits: SetWaits,
 }
 
 /// Removes a set's watches from one shard when it is dropped.
