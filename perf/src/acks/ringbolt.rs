@@ -41,6 +41,8 @@ pub fn prepare(ways: &Ways, dir: &Path, ports: &[[u16; 4]]) -> Result<Prepared, 
                  controller.quorum.voters={}\ncontroller.listener.names=CONTROLLER\n\
                  listeners=PLAINTEXT://127.0.0.1:{clients},REPLICATION://127.0.0.1:{replicas},\
                  CONTROLLER://127.0.0.1:{coordinator}{secure}\ninter.broker.listener.name=REPLICATION\n\
+                 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT,\
+                 CONTROLLER:PLAINTEXT,SSL:SSL\n\
                  default.replication.factor={}\nmin.insync.replicas=2\nlog.dirs={}\n",
                 id + 1,
                 voters.join(","),
