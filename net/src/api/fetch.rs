@@ -233,6 +233,8 @@ impl Fetch {
             // Free the data while waiting. It is read again, hot, together with the new data.
             let has_records = |it: &SlotRead| it.spec.from < it.part.end(it.spec.isolation);
             view.set_due(reads.into_iter().filter(has_records).map(|read| read.slot));
+            // The wait ends at once for a log that has failed, until another task takes its partition offline.
+            shard.env().turn().await;
             let read = || {
                 round::relayed((!view.has_due()).then(|| view.slots()), reader(), self.bytes_max)
             };
