@@ -1,31 +1,40 @@
-//! A broker, in three parts.
+//! A broker, in layers. Each imports only those above it in this table.
 //!
-//! | part | holds |
+//! | layer | holds |
 //! |---|---|
-//! | [`admission`] | whether and when work may begin: permits, quotas, pools. It imports neither of the others |
-//! | [`shard`] | one core's state, and its calls to other shards, brokers and the controller |
-//! | [`partitions`] | the logs that a shard owns: appends, reads, roles, maintenance, log directories |
+//! | [`admission`] | whether and when work may begin: permits, quotas, pools |
+//! | [`storage`] | the log directories and their files |
+//! | [`options`], [`context`], [`deadline`] | what all work on one core shares: settings, the image, stores, time |
+//! | [`partitions`] | the logs that a shard owns: appends, reads, roles, maintenance |
+//! | [`shard`] | one core's partitions and connections, and its calls to other shards, brokers and the controller |
+//! | [`errors`] | Kafka's code for each failure |
 //!
-//! [`errors`] gives each failure Kafka's code. The parts' modules are also exported here, under short paths.
+//! The layers' modules are also exported here, under short paths.
 
 use coordinator::cluster::Topic;
 use coordinator::image::Image;
 use engine::ids::TopicId;
 
 pub mod admission;
+pub(crate) mod concurrency;
+pub mod context;
+pub mod deadline;
 pub mod errors;
+pub mod options;
 pub mod partitions;
+mod placement;
 pub mod shard;
+pub mod storage;
 
 pub use admission::{fetch_session, queues, usage};
-pub use partitions::{
-    append, log_dirs, maintenance, moves, opening, query, read, roles, strays, survey, throttle,
-};
-use partitions::{cleaner, extents, inventory, lost};
-pub(crate) use partitions::{files, producers, ready_set};
-pub(crate) use shard::concurrency;
-use shard::placement;
-pub use shard::{calls, deadline, mesh, peers};
+pub(crate) use partitions::producers;
+pub use partitions::{append, maintenance, moves, opening, query, read, roles, throttle};
+use partitions::{cleaner, lost};
+pub(crate) use shard::{background, decide, ready_set};
+pub use shard::{calls, forwarded, isr, mesh, peers, strays, survey};
+pub(crate) use storage::files;
+pub use storage::log_dirs;
+use storage::{extents, inventory};
 
 /// The former home of [`Tenant`](crate::limits::Tenant).
 pub mod shares {

@@ -24,6 +24,7 @@ use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 use replication::Partition;
 
 use crate::broker::deadline;
+use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::config::internal::InternalTopic;
@@ -76,6 +77,12 @@ pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     fn is_vital(_request: &Self::Request) -> bool {
         false
     }
+}
+
+/// Starts or ends the machine of a partition that has been given its role, if it has one.
+pub fn on_role<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, partition: &Partition<E>) {
+    shard.groups().look(shard, id, partition);
+    shard.transactions().look(shard, id, partition);
 }
 
 /// Notifies the machines of a new image, and of its created and deleted topics.
@@ -154,7 +161,7 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
             return;
         }
         self.machines.borrow_mut().retain(|_, running| running.journal.is_led());
-        if shard.0.phase.stopping.value() > 0 || !partition.is_leader() {
+        if shard.phase.stopping.value() > 0 || !partition.is_leader() {
             return;
         }
         if self.machines.borrow().contains_key(&id) {
@@ -167,7 +174,7 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
         shard.env().spawn(Queue::Background, async move {
             // No consumer reads this log, so nothing else would make another replica lead.
             if runtime.ends_damaged().await {
-                its.0.partitions.renew_soon(&its, id);
+                its.partitions().renew_soon(id);
             }
         });
     }
@@ -221,7 +228,7 @@ pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topi
     };
     let request =
         controller::Request::CreateTopics { topics: vec![new], validate_only: false, by: None };
-    match deadline::decide(shard, request, CREATION_WAIT_MS).await {
+    match ask_controller(shard, request, CREATION_WAIT_MS).await {
         Ok(controller::Reply::CreatedTopics(created)) => {
             for refusal in created.into_iter().filter_map(|(_, created)| created.err()) {
                 // Log once: clients retry many times a second. Losing a race with another client is
@@ -260,16 +267,16 @@ pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
     request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
     let owner = shard.owner(id);
-    if owner == shard.0.index {
+    if owner == shard.index {
         let reply = serve::<E, M>(shard, tenant, id, request).await;
         // A machine may answer without waiting, and one request may have 100,000 questions.
         shard.env().turn().await;
         return reply;
     }
     let waits = M::waits(&request);
-    let checked_at = M::needs_image(&request).then(|| shard.0.metadata.image_offset.value());
+    let checked_at = M::needs_image(&request).then(|| shard.metadata.image_offset.value());
     let there = async move |shard: &Shard<E>| {
-        let image_offset = &shard.0.metadata.image_offset;
+        let image_offset = &shard.metadata.image_offset;
         if let Some(offset) = checked_at.filter(|offset| *offset > image_offset.value()) {
             let until = Some(shard.env().now().after(M::topic(shard).commit_max));
             let reached = deadline::in_time(shard, until, image_offset.reach(offset)).await;
@@ -292,7 +299,7 @@ pub(crate) async fn machine<E: NetEnv, M: Hosted<E>>(
         return Ok(machine);
     }
     // Its log is not open yet, or its role not taken.
-    let opened = shard.0.partitions.get(shard, id).await;
+    let opened = shard.partitions().get(id).await;
     let partition = opened.map_err(|_| ErrorCode::NotCoordinator)?;
     host.look(shard, id, &partition);
     host.machine(id).ok_or(ErrorCode::NotCoordinator)

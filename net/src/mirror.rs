@@ -58,7 +58,7 @@ struct Running(RefCell<BTreeSet<String>>);
 pub fn on_image<E: NetEnv>(shard: &Shard<E>) {
     let image = shard.image();
     let mut links = image.cluster().links().iter().peekable();
-    if links.peek().is_some() && shard.0.index == 0 {
+    if links.peek().is_some() && shard.index == 0 {
         // The links' threads wait for it.
         allowlist(shard);
         shard.options().metrics.links.on_image();
@@ -71,7 +71,7 @@ pub fn on_image<E: NetEnv>(shard: &Shard<E>) {
 }
 
 async fn run<E: NetEnv>(shard: Shard<E>, name: String) {
-    while shard.0.phase.stopping.value() == 0 {
+    while shard.phase.stopping.value() == 0 {
         let Some(link) = shard.image().cluster().links().link(&name).cloned() else { break };
         let source = Rc::new(Source {
             shard: shard.clone(),
@@ -145,8 +145,7 @@ impl<E: NetEnv> Source<E> {
     }
 
     async fn supervise(&self) {
-        let (images, stopping) =
-            (&self.shard.0.metadata.image_offset, &self.shard.0.phase.stopping);
+        let (images, stopping) = (&self.shard.metadata.image_offset, &self.shard.phase.stopping);
         let mut pause = OPENING_PAUSE;
         while stopping.value() == 0 {
             let seen = images.value();

@@ -347,7 +347,7 @@ impl<E: NetEnv> Connection<E> {
             self.answered.reach(answered + 1).await.map_err(|_| End::Closed)?;
         }
         // Batches wait on their partition's shard. This is for the coordinators' records and for markers.
-        for journal in self.shard.0.stores.journals() {
+        for journal in self.shard.stores.journals() {
             journal.spare_room().await;
         }
         Ok(())
@@ -396,7 +396,7 @@ impl<E: NetEnv> Connection<E> {
     async fn wait_for_room(&self, bytes: usize) -> Result<Option<Place>, End> {
         let budget = &self.shard.0.budget;
         let overdraft = async {
-            let place = self.shard.0.queues.enter(self.tenant.get(), Work::Overdraft).await;
+            let place = self.shard.queues.enter(self.tenant.get(), Work::Overdraft).await;
             while !budget.may_overdraw() {
                 budget.change().await;
             }
@@ -431,7 +431,7 @@ impl<E: NetEnv> Connection<E> {
         work: impl Future<Output = io::Result<T>>,
     ) -> Result<T, End> {
         let stopping = async {
-            let _ = self.shard.0.phase.stopping.reach(1).await;
+            let _ = self.shard.phase.stopping.reach(1).await;
             Err(End::Stopping)
         };
         future::or(async { Ok(work.await?) }, stopping).await

@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+#[path = "tidy/imports.rs"]
+mod imports;
 #[path = "tidy/rules.rs"]
 mod rules;
 #[path = "tidy/source.rs"]
@@ -196,4 +198,55 @@ fn the_top_level_is_that_of_the_plan() {
 
     let bad = TOP.into_iter().filter(|&name| name != "LICENSE").chain(["attic", ".ci", "target"]);
     assert_eq!(wrong_at_top(bad), ["attic does not belong there", "LICENSE is missing"]);
+}
+
+/// The layers of `net::broker`; each uses only itself and those before it.
+const BROKER_LAYERS: [&str; 10] = [
+    "concurrency",
+    "placement",
+    "admission",
+    "storage",
+    "options",
+    "context",
+    "deadline",
+    "partitions",
+    "shard",
+    "errors",
+];
+
+#[test]
+fn the_files_of_the_broker_use_each_other_one_way() {
+    let graph = imports::graph(&sources(), "net/src/");
+    assert!(graph["broker::partitions::append"].contains("broker::context"), "uses are found");
+    let mut cycles = imports::in_cycles(&graph);
+    cycles.retain(|module| module.starts_with("broker"));
+    assert!(cycles.is_empty(), "{cycles:?}");
+    let layer = |module: &str| {
+        let name = module.strip_prefix("broker::")?.split("::").next()?;
+        let layer = BROKER_LAYERS.iter().position(|it| *it == name);
+        Some(layer.unwrap_or_else(|| panic!("{name} needs its place among the layers")))
+    };
+    for (from, used) in &graph {
+        let is_above = |to: &&String| layer(from).is_some_and(|own| layer(to) > Some(own));
+        assert_eq!(used.iter().find(is_above), None, "{from} uses a later layer");
+    }
+}
+
+#[test]
+fn a_cycle_is_found_behind_re_exports() {
+    let cycles = |low: &str| {
+        let files = [
+            ("lib", "mod a; mod b; pub use a::{high as short, low::{self, Low}};"),
+            ("a", "pub mod high; pub mod low;"),
+            ("a/high", "use crate::Low; pub struct High(Low); pub fn make() {}"),
+            ("a/low", low),
+            ("b", "pub use crate::short::High;"),
+        ];
+        let sources = files.map(|(name, text)| Source::new(&format!("src/{name}.rs"), text));
+        imports::in_cycles(&imports::graph(&sources, "src/")).join(" ")
+    };
+    assert_eq!(cycles("use crate::b::High; pub struct Low(Box<High>);"), "a::high a::low");
+    assert_eq!(cycles("fn f() { crate::short::make() }"), "a::high a::low");
+    assert_eq!(cycles("use super::high::make; fn f() { make() }"), "a::high a::low");
+    assert_eq!(cycles("pub use crate::b::High; pub struct Low; // [`crate::short`]"), "");
 }

@@ -9,8 +9,9 @@ use coordinator::controller::{AccessEdit, Edited, Refusal, Reply, Request, admit
 use engine::log::Aside;
 
 use super::context::RequestContext;
+use crate::broker::decide::ask_controller;
+use crate::broker::errors;
 use crate::broker::shard::Shard;
-use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
 use crate::wire::{Encoded, ErrorCode, Message, encode_response};
 
@@ -67,7 +68,7 @@ pub(super) async fn list<E: NetEnv>(
     }
     let image = shard.image();
     let build = move || build(image.cluster(), encoder);
-    shard.0.stores.shared(0).aside(shard.env(), Aside::Long, build).await
+    shard.stores.shared(0).aside(shard.env(), Aside::Long, build).await
 }
 
 /// [`RequestContext::encode`] for any thread.
@@ -104,7 +105,7 @@ pub(super) async fn alter<E: NetEnv>(
     let all: Vec<_> = edits.collect();
     let edits = all.iter().flatten().cloned().collect();
     let request = Request::AlterAccess { edits, validate_only };
-    let mut decided = match deadline::decide(shard, request, DECISION_WAIT_MS).await {
+    let mut decided = match ask_controller(shard, request, DECISION_WAIT_MS).await {
         Ok(Reply::AlteredAccess(results)) => Ok(results.into_iter()),
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(why) => Err(why),

@@ -16,7 +16,7 @@ use engine::ids::BrokerId;
 use super::context::RequestContext;
 use super::describe_configs::authorize;
 use super::loggers;
-use crate::broker::deadline;
+use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::config::{connections, dynamic};
@@ -187,7 +187,7 @@ async fn decide<E: NetEnv>(
     if count == 0 {
         return Vec::new();
     }
-    match deadline::decide(shard, request, DECISION_WAIT_MS).await {
+    match ask_controller(shard, request, DECISION_WAIT_MS).await {
         Ok(Reply::AlteredConfigs(outcomes)) => outcomes
             .into_iter()
             .map(|(_, outcome)| {

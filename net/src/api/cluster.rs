@@ -8,7 +8,7 @@ use engine::ids::BrokerId;
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::deadline;
+use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -78,12 +78,12 @@ pub async fn unregister_broker<E: NetEnv>(
     }
     context.audit(format_args!("unregister broker {}", request.broker_id));
     let decision = Request::UnregisterBroker { broker: BrokerId(request.broker_id) };
-    let (error_code, error_message) =
-        match deadline::decide(shard, decision, DECISION_WAIT_MS).await {
-            Ok(Reply::UnregisteredBroker(decided)) => admin::outcome(decided),
-            Ok(_) => unreachable!("a reply is of its request's kind"),
-            Err(why) => (errors::of_no_reply(why), Some(Cow::Owned(why.to_string()))),
-        };
+    let (error_code, error_message) = match ask_controller(shard, decision, DECISION_WAIT_MS).await
+    {
+        Ok(Reply::UnregisteredBroker(decided)) => admin::outcome(decided),
+        Ok(_) => unreachable!("a reply is of its request's kind"),
+        Err(why) => (errors::of_no_reply(why), Some(Cow::Owned(why.to_string()))),
+    };
     let response = UnregisterBrokerResponse { error_code, error_message, ..Default::default() };
     Ok(context.encode(&response))
 }

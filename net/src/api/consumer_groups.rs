@@ -93,7 +93,7 @@ pub async fn heartbeat<E: NetEnv>(
             Ok(Reply::ConsumerHeartbeat(Err(Fault::PatternUnknown))) if searches < SEARCHES_MAX => {
                 let text = request.subscribed_topic_regex.expect("it was brought");
                 searches += 1;
-                let entered = shard.0.queues.enter(context.tenant(), Work::Search);
+                let entered = shard.queues.enter(context.tenant(), Work::Search);
                 let until = Some(context.begun_at.after(SEARCH_WAIT_MAX));
                 let Some(_place) = in_time(shard, until, entered).await else {
                     break Err(ErrorCode::CoordinatorLoadInProgress);

@@ -101,7 +101,7 @@ impl<'p> Policy<'p> {
 
     /// The rules of a shard.
     pub fn of<E: NetEnv>(shard: &'p Shard<E>) -> Policy<'p> {
-        Policy::new(shard.options(), &shard.0.metadata.image)
+        Policy::new(shard.options(), &shard.metadata.image)
     }
 }
 

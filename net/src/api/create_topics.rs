@@ -11,7 +11,7 @@ use engine::ids::{BrokerId, PartitionIndex};
 use super::admin;
 use super::context::RequestContext;
 use super::describe_configs;
-use crate::broker::deadline;
+use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -54,7 +54,7 @@ pub async fn create_topics<E: NetEnv>(
             validate_only: request.validate_only,
             by: context.owner(),
         };
-        match deadline::decide(shard, decision, request.timeout_ms).await {
+        match ask_controller(shard, decision, request.timeout_ms).await {
             Ok(Reply::CreatedTopics(created)) => {
                 for (name, outcome) in created {
                     topics.push(match outcome {

@@ -41,7 +41,7 @@ pub async fn describe_topic_partitions<E: NetEnv>(
     }
     // The topics that a client may not see make the way to a full page long.
     let place = match all {
-        true => unless_left(left, shard.0.queues.enter(context.tenant(), Work::Describe)).await,
+        true => unless_left(left, shard.queues.enter(context.tenant(), Work::Describe)).await,
         false => None,
     };
     if all && place.is_none() {

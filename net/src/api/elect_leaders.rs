@@ -8,7 +8,7 @@ use engine::ids::PartitionIndex;
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::deadline;
+use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -44,7 +44,7 @@ pub async fn elect_leaders<E: NetEnv>(
         }
     };
     let decision = Request::ElectLeaders { kind, partitions };
-    match deadline::decide(shard, decision, request.timeout_ms).await {
+    match ask_controller(shard, decision, request.timeout_ms).await {
         Ok(Reply::ElectedLeaders(elected)) => Ok(context.encode(&ElectLeadersResponse {
             replica_election_results: by_topic(elected).into(),
             ..Default::default()

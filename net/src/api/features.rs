@@ -7,7 +7,7 @@ use coordinator::controller::{FeatureUpdate, Refusal, Reply, Request, UpgradeKin
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::deadline;
+use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -49,7 +49,7 @@ pub async fn update_features<E: NetEnv>(
         context.audit(format_args!("{updates:?}"));
     }
     let decision = Request::UpdateFeatures { updates, validate_only: request.validate_only };
-    let response = match deadline::decide(shard, decision, request.timeout_ms).await {
+    let response = match ask_controller(shard, decision, request.timeout_ms).await {
         Ok(Reply::UpdatedFeatures(Ok(()))) => {
             let each = request.feature_updates.iter().map(|update| FeatureResult {
                 feature: Cow::Borrowed(update.feature),

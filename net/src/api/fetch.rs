@@ -123,7 +123,7 @@ impl Fetch {
             return Err(refusal(ErrorCode::ClusterAuthorizationFailed, why));
         }
         // Names of existing topics are shared, not copied.
-        let (image, names_ids) = (shard.0.metadata.image.borrow(), self.terms.names_ids);
+        let (image, names_ids) = (shard.metadata.image.borrow(), self.terms.names_ids);
         let key = |name: &str, id: TopicId| match names_ids {
             true => Ok(TopicKey::Id(id)),
             false if name.len() > TOPIC_NAME_BYTES_MAX => {
@@ -218,7 +218,7 @@ impl Fetch {
             drop((held, place));
             view.on_read(&reads);
             let now = shard.took(FetchRequest::KEY, Stage::Read, begun);
-            let over = now >= deadline || left.value() > 0 || shard.0.phase.stopping.value() > 0;
+            let over = now >= deadline || left.value() > 0 || shard.phase.stopping.value() > 0;
             if over || view.is_hopeless() || self.is_enough(&reads, room) {
                 // A session would let a client without rights hold memory. It falls back to full fetches.
                 if view.has_denial {
@@ -324,7 +324,7 @@ impl Fetch {
         let mut place = None;
         if account.left() < SMALL_BYTES {
             shard.hit(Limit::RequestMemory, self.terms.tenant);
-            place = Some(Box::pin(shard.0.queues.enter(self.terms.tenant, Work::Read)).await);
+            place = Some(Box::pin(shard.queues.enter(self.terms.tenant, Work::Read)).await);
         }
         (self.bytes_max.min(account.fetch_bytes_max()), place)
     }

@@ -59,7 +59,7 @@ async fn ask_and_wait<E: NetEnv>(
         instance.unwrap_or(member),
     ));
     let _place = match instance.is_some() || !member.is_empty() {
-        true => Some(shard.0.queues.enter(context.tenant(), Work::Member(hash)).await),
+        true => Some(shard.queues.enter(context.tenant(), Work::Member(hash)).await),
         false => None,
     };
     hosted::groups::ask(shard, context.tenant(), group, request(view(shard, context))).await
@@ -111,7 +111,7 @@ pub async fn join<E: NetEnv>(
 
 /// The topics as this broker knows them, for groups whose members the broker assigns.
 pub(super) fn view<E: NetEnv>(shard: &Shard<E>, context: RequestContext<'_>) -> View {
-    View::new(shard.image()).limited_to(context.visible_topics(&shard.0.options))
+    View::new(shard.image()).limited_to(context.visible_topics(&shard.options))
 }
 
 /// A client's address in Kafka's format (`InetAddress.toString`).
@@ -173,9 +173,7 @@ pub async fn sync<E: NetEnv>(
     }
     // Only a leader sends assignments, and it waits for no other member.
     let _copy = match request.assignments.len() > ASSIGNMENTS_FREE_MAX {
-        true => {
-            Some(shard.0.queues.enter(context.tenant(), Work::Long(SyncGroupRequest::KEY)).await)
-        }
+        true => Some(shard.queues.enter(context.tenant(), Work::Long(SyncGroupRequest::KEY)).await),
         false => None,
     };
     let given = request.assignments.iter();

@@ -18,7 +18,8 @@ use security::allowlist::Unlisted;
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::deadline::{self, DECISION_ENTRIES_MAX};
+use crate::broker::deadline::DECISION_ENTRIES_MAX;
+use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -249,7 +250,7 @@ pub async fn alter<E: NetEnv>(
         return Ok(context.encode(&refused(ErrorCode::InvalidConfig, message)));
     }
     let decision = Request::AlterLink { name: request.name.into(), change };
-    let response = match deadline::decide(shard, decision, request.timeout_ms).await {
+    let response = match ask_controller(shard, decision, request.timeout_ms).await {
         Ok(Reply::AlteredLink(Ok(topics))) => {
             let results = topics.into_iter().map(|(topic, decided)| {
                 let (error_code, error_message) = admin::outcome(decided);

@@ -63,7 +63,7 @@ pub async fn describe_log_dirs<E: NetEnv>(
         indexes.iter().map(move |&index| Query::Size(id(index)))
     });
     let mut told = shard.ask(asks.collect()).await.into_iter();
-    let dirs = &shard.0.stores.dirs.all;
+    let dirs = &shard.stores.dirs.all;
     let mut topics: Vec<Vec<ResponseTopic<'_>>> = dirs.iter().map(|_| Vec::new()).collect();
     for (topic, indexes) in &asked {
         let mut partitions: Vec<Vec<_>> = dirs.iter().map(|_| Vec::new()).collect();
@@ -151,7 +151,7 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
     let mut told: BTreeMap<&str, BTreeMap<i32, ErrorCode>> = BTreeMap::new();
     let (mut asks, mut of) = (Vec::new(), Vec::new());
     for dir in request.dirs.iter() {
-        let dirs = &shard.0.stores.dirs.all;
+        let dirs = &shard.stores.dirs.all;
         let is_it = |one: &crate::broker::log_dirs::LogDir| {
             std::path::absolute(&one.path).is_ok_and(|path| path == Path::new(dir.path))
         };

@@ -18,6 +18,7 @@ use engine::wait::Watch;
 use super::admin;
 use super::context::RequestContext;
 use crate::broker::deadline;
+use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::queues::{Work, unless_left};
 use crate::broker::shard::Shard;
@@ -192,7 +193,7 @@ async fn create_missing<'a, E: NetEnv>(
         return failures;
     }
     let (entered, until) = (
-        shard.0.queues.enter(context.tenant(), Work::Decide),
+        shard.queues.enter(context.tenant(), Work::Decide),
         deadline::after(shard, CREATION_WAIT_MS),
     );
     let Some(_place) = deadline::in_time(shard, Some(until), entered).await else {
@@ -210,7 +211,7 @@ async fn create_missing<'a, E: NetEnv>(
         validate_only: false,
         by: context.owner(),
     };
-    let created = match deadline::decide(shard, request, CREATION_WAIT_MS).await {
+    let created = match ask_controller(shard, request, CREATION_WAIT_MS).await {
         Ok(Reply::CreatedTopics(created)) => created,
         Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(_) => return failures,

@@ -298,8 +298,8 @@ async fn delete_everywhere<E: NetEnv>(
     /// Longest pause between two looks at the followers.
     const PAUSE_MAX: Duration = Duration::from_millis(100);
     let ids = Vec::from_iter(asks.iter().map(Query::partition));
-    let meter = shard.0.meter.get();
-    let Some(place) = unless_left(left, shard.0.queues.enter(tenant, Work::Delete)).await else {
+    let meter = shard.meter.get();
+    let Some(place) = unless_left(left, shard.queues.enter(tenant, Work::Delete)).await else {
         return vec![Err(ErrorCode::RequestTimedOut); ids.len()];
     };
     // A half-done deletion or a half-open log would block other work.

@@ -41,6 +41,7 @@ use crate::broker::append::{
 use crate::broker::calls::Awaited;
 use crate::broker::deadline;
 use crate::broker::errors;
+use crate::broker::forwarded;
 use crate::broker::partitions::Unavailable;
 use crate::broker::shard::Shard;
 use crate::broker::topic_of;
@@ -230,17 +231,17 @@ pub async fn start<E: NetEnv>(
         .await;
         produce.drop_refused(&mut shares);
     }
-    if let Some(Share { parts, .. }) = shares.iter().find(|it| it.owner == shard.0.index) {
-        append::open_all(shard, parts.iter().map(|part| part.id)).await;
+    if let Some(Share { parts, .. }) = shares.iter().find(|it| it.owner == shard.index) {
+        append::open_all(shard.partitions(), parts.iter().map(|part| part.id)).await;
     }
     if let Some(id) = request.transactional_id {
         Box::pin(produce.verify(shard, context, id, frame, &mut shares)).await;
     }
     let call = |parts| ProduceCall {
-        connection: (shard.0.index, connection),
+        connection: (shard.index, connection),
         account: account.clone(),
         tenant: context.tenant(),
-        time: shard.0.meter.get(),
+        time: shard.meter.get(),
         frame: frame.clone(),
         version,
         acks,
@@ -250,15 +251,15 @@ pub async fn start<E: NetEnv>(
     let mut own = None;
     for Share { owner, positions, parts } in shares {
         let call = call(parts);
-        if owner == shard.0.index {
+        if owner == shard.index {
             own = Some((positions, Appending::new(shard, call)));
         } else {
-            let serve = async |shard, reply| append::serve(&shard, call, reply).await;
+            let serve = async |shard, reply| forwarded::serve(&shard, call, reply).await;
             produce.calls.push((positions, shard.call_in_order(owner, serve)));
         }
     }
     if let Some((positions, appending)) = own {
-        produce.own = Some((positions, appending.finish(shard).await));
+        produce.own = Some((positions, appending.finish(shard.partitions()).await));
     }
     produce
 }
@@ -343,7 +344,7 @@ impl<E: NetEnv> Produce<E> {
                     }
                     (None, Some((topic, _)), Some(records)) => {
                         let id = TopicPartition { topic, partition: index };
-                        let expected = asked.partitions.len().div_ceil(shard.0.count);
+                        let expected = asked.partitions.len().div_ceil(shard.count);
                         let share = share_of(&mut shares, shard.owner(id), expected);
                         share.positions.push(self.entries.len() as u32);
                         let range = frame.range_of(records.bytes());

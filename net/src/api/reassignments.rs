@@ -11,7 +11,7 @@ use engine::ids::{BrokerId, PartitionIndex};
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::deadline;
+use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -51,7 +51,7 @@ pub async fn alter<E: NetEnv>(
             ..empty
         }));
     }
-    let response = match deadline::decide(shard, decision, request.timeout_ms).await {
+    let response = match ask_controller(shard, decision, request.timeout_ms).await {
         Ok(Reply::AlteredReassignments(altered)) => {
             let responses =
                 by_topic(&request, altered.into_iter().map(|(_, _, one)| admin::outcome(one)));

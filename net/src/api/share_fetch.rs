@@ -291,7 +291,7 @@ pub async fn fetch<E: NetEnv>(
             if error_code == ErrorCode::ShareSessionLimitReached {
                 shard.hit(Limit::ShareSessions, context.tenant());
                 // Clients retry at once.
-                deadline::in_time(shard, Some(until), shard.0.phase.stopping.reach(1)).await;
+                deadline::in_time(shard, Some(until), shard.phase.stopping.reach(1)).await;
             }
             return Ok(context
                 .encode(&ShareFetchResponse { error_code, error_message, ..Default::default() })
@@ -381,7 +381,8 @@ fn encode<E: NetEnv>(
         };
         match fetched {
             Some(Ok(Lent { ranges, pieces, bytes, .. })) => {
-                shard.0.traffic.borrow_mut().entry(id.topic).or_default().bytes_out += bytes as u64;
+                shard.partitions().traffic.borrow_mut().entry(id.topic).or_default().bytes_out +=
+                    bytes as u64;
                 partition.records =
                     Some(Records::Elsewhere { slot: records.len() as u32, len: bytes });
                 partition.acquired_records = ranges.into_iter().map(range).collect();

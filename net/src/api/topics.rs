@@ -9,7 +9,7 @@ use engine::ids::{BrokerId, TopicId};
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::deadline;
+use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -43,7 +43,7 @@ pub async fn delete_topics<E: NetEnv>(
             id: (id != TopicId::ZERO).then_some(id),
         });
         let decision = Request::DeleteTopics { topics: each.collect() };
-        match deadline::decide(shard, decision, request.timeout_ms).await {
+        match ask_controller(shard, decision, request.timeout_ms).await {
             Ok(Reply::DeletedTopics(all)) => topics.extend(all.into_iter().map(deleted)),
             Ok(_) => unreachable!("a reply is of its request's kind"),
             Err(why) => topics
@@ -149,7 +149,7 @@ pub async fn create_partitions<E: NetEnv>(
             validate_only: request.validate_only,
             by: context.owner(),
         };
-        match deadline::decide(shard, decision, request.timeout_ms).await {
+        match ask_controller(shard, decision, request.timeout_ms).await {
             Ok(Reply::CreatedPartitions(all)) => {
                 topics.extend(all.into_iter().map(|(name, one)| result(name, admin::outcome(one))))
             }

@@ -457,7 +457,7 @@ pub async fn list<E: NetEnv>(
     let pattern = request.transactional_id_pattern.filter(|text| !text.is_empty());
     let (_place, turn) = match pattern {
         Some(_) => {
-            let place = shard.0.queues.enter(context.tenant(), Work::Search).await;
+            let place = shard.queues.enter(context.tenant(), Work::Search).await;
             (Some(place), Some(shard.searches().lists.take().await))
         }
         None => (None, None),

@@ -18,6 +18,7 @@ use crate::limits::sizing::Sizing;
 pub mod fetch_session;
 pub(crate) mod grants;
 pub mod queues;
+pub mod replica_rates;
 pub mod share_session;
 pub mod usage;
 

@@ -1,14 +1,13 @@
 //! The partitions that a shard owns: opened when first needed, configured, closed, removed.
 //!
-//! * [`append`], [`read`] and [`query`] use a partition. `ready_set` tells a consumer or follower which have changed.
-//! * [`roles`] applies the metadata image to partitions, and sends their ISR changes to the controller.
+//! * [`append`], [`read`] and [`query`] use a partition. [`throttle`] slows the reads for a replica that is being rebuilt.
+//! * [`roles`] gives a partition its role, and `lost` decides the fate of a replica that lacks records.
 //! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
-//! * [`log_dirs`] says which device has a partition; [`moves`] takes it to another one. `inventory` tells a lost partition from a new one.
-//! * `extents` expose an older copy of a partition, and `lost` decides the fate of a replica that lacks records.
-//! * `producers` counts their idempotent producers. `table` finds them by id.
+//! * [`moves`] takes a partition to another log directory. `producers` counts idempotent producers.
+//! * `table`, `stale`, `unopened`, `pending_moves` and `recount` are parts of the state.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -27,41 +26,42 @@ use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
+use replication::partition::Notices;
 use replication::role::PartitionEpoch;
 use smallvec::SmallVec;
 
 use crate::broker::concurrency::bounded;
+use crate::broker::context::ShardContext;
 use crate::broker::files::{discard, discarded, keep, remove_files, set_aside};
 use crate::broker::log_dirs::{Twice, range_of};
 use crate::broker::lost::Opened;
-use crate::broker::opening::open_later;
 use crate::broker::queues::Work;
-use crate::broker::shard::Shard;
-use crate::broker::strays::{Stale, is_spare};
 use crate::env::NetEnv;
 use crate::limits::Tenant;
+use crate::metrics::survey::Traffic;
 
 pub mod append;
 pub(super) mod cleaner;
-pub(super) mod extents;
-pub(crate) mod files;
-pub(super) mod inventory;
-pub mod log_dirs;
 pub(super) mod lost;
 pub mod maintenance;
 pub mod moves;
 pub mod opening;
+mod pending_moves;
 pub(crate) mod producers;
 pub mod query;
 pub mod read;
-pub(crate) mod ready_set;
+mod recount;
 pub mod roles;
-pub mod strays;
-pub mod survey;
-mod table;
+mod stale;
+pub(super) mod table;
 pub mod throttle;
+mod unopened;
 
+use pending_moves::Moves;
+use recount::Recount;
+use stale::{Stale, is_spare};
 use table::{Place, Table};
+use unopened::Unopened;
 
 /// Partitions that are closed concurrently. Their syncs share commits of the file system's journal.
 const CLOSING_MAX: usize = 32;
@@ -175,18 +175,22 @@ fn is_short(error: &io::Error) -> bool {
 
 /// Opens a partition behind few other openings.
 async fn open_for_caller<E: NetEnv>(
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     id: TopicPartition,
 ) -> Result<(), Unavailable> {
-    let place = match Tenant::of_task(shard.env()) {
+    let place = match Tenant::of_task(partitions.cx.env()) {
         Tenant::BROKER => None,
         tenant => {
-            let entered = async { Some(shard.0.queues.enter(tenant, Work::Open).await) };
+            let entered = async { Some(partitions.cx.queues.enter(tenant, Work::Open).await) };
             // Those ahead may scan for seconds, and another task may open this one meanwhile.
             let has_begun = async {
-                let places = &shard.0.partitions.places;
+                let places = &partitions.places;
                 while matches!(places.borrow().get(&id), None | Some(Place::Short(_))) {
-                    shard.env().sleep_until(shard.env().now().after(QUEUED_LOOK)).await;
+                    partitions
+                        .cx
+                        .env()
+                        .sleep_until(partitions.cx.env().now().after(QUEUED_LOOK))
+                        .await;
                 }
                 None
             };
@@ -194,27 +198,60 @@ async fn open_for_caller<E: NetEnv>(
             Some(place)
         }
     };
-    let open = async move |shard: &Shard<E>| {
+    let opening = partitions.clone();
+    let open = async move {
         let _place = place;
-        shard.0.partitions.open(shard, id).await
+        opening.open(id).await
     };
-    shard.detached(open).await
+    partitions.cx.detach(open).await
 }
 
-/// The table.
+/// Called when an open partition has been given its role.
+type OnRole<E> = Box<dyn Fn(TopicPartition, &Partition<E>)>;
+
+/// The partitions of one shard. They reach the rest of the broker only through its [`ShardContext`].
 pub struct Partitions<E: NetEnv> {
+    pub(crate) cx: Rc<ShardContext<E>>,
     places: RefCell<Table<E>>,
     /// Partitions whose local copy is damaged and must be rebuilt from another replica.
     damaged: RefCell<BTreeSet<TopicPartition>>,
     /// Open partitions of deleted topics.
     deleted: RefCell<BTreeSet<TopicPartition>>,
     stale: Stale,
+    moves: Moves,
+    pub(crate) unopened: RefCell<Unopened>,
+    /// Partitions that have something for other nodes.
+    pub(crate) notices: Notices,
+    /// The bytes that they have appended, and have sent to consumers.
+    pub(crate) traffic: RefCell<BTreeMap<TopicId, Traffic>>,
+    /// Asks for a count of their producers.
+    pub(crate) producers: Recount,
+    /// Rises when retention should not wait for its next round.
+    retention: Watch,
+    on_role: OnRole<E>,
 }
 
 impl<E: NetEnv> Partitions<E> {
-    pub(crate) fn new() -> Partitions<E> {
-        let (places, damaged, deleted, stale) = Default::default();
-        Partitions { places, damaged, deleted, stale }
+    pub(crate) fn new(cx: Rc<ShardContext<E>>, on_role: OnRole<E>) -> Partitions<E> {
+        Partitions {
+            places: RefCell::default(),
+            damaged: RefCell::default(),
+            deleted: RefCell::default(),
+            stale: Stale::default(),
+            moves: Moves::default(),
+            unopened: RefCell::default(),
+            notices: Notices::new(cx.options().uncommitted_mib.clone()),
+            traffic: RefCell::default(),
+            producers: Recount::default(),
+            retention: Watch::default(),
+            on_role,
+            cx,
+        }
+    }
+
+    /// Brings the next round of retention forward: settings have changed, or a disk is full.
+    pub(crate) fn retain_soon(&self) {
+        self.retention.raise(self.retention.value() + 1);
     }
 
     /// The partition, if it is open: no waiting.
@@ -236,8 +273,8 @@ impl<E: NetEnv> Partitions<E> {
     }
 
     /// Why the partition is not open.
-    pub(crate) fn why_not(&self, shard: &Shard<E>, id: TopicPartition) -> Unavailable {
-        if shard.0.phase.gate.is_closed() {
+    pub(crate) fn why_not(self: &Rc<Self>, id: TopicPartition) -> Unavailable {
+        if self.cx.phase.gate.is_closed() {
             return Unavailable::Stopping;
         }
         match self.places.borrow().get(&id) {
@@ -246,7 +283,7 @@ impl<E: NetEnv> Partitions<E> {
                 Unavailable::Full(why.clone())
             }
             // Another task is opening the partition, or this broker does not host it.
-            _ if shard.image().partition(id.topic, id.partition).is_some() => {
+            _ if self.cx.image().partition(id.topic, id.partition).is_some() => {
                 Unavailable::NotLeader
             }
             _ => Unavailable::Unknown,
@@ -285,13 +322,9 @@ impl<E: NetEnv> Partitions<E> {
     }
 
     /// The partition, opened if it was not. Only for its owner.
-    pub async fn get(
-        &self,
-        shard: &Shard<E>,
-        id: TopicPartition,
-    ) -> Result<Partition<E>, Unavailable> {
+    pub async fn get(self: &Rc<Self>, id: TopicPartition) -> Result<Partition<E>, Unavailable> {
         loop {
-            if shard.0.phase.gate.is_closed() {
+            if self.cx.phase.gate.is_closed() {
                 return Err(Unavailable::Stopping);
             }
             let opening = match self.places.borrow().get(&id) {
@@ -306,47 +339,43 @@ impl<E: NetEnv> Partitions<E> {
                     let _ = opening.reach(1).await;
                 }
                 // Boxed: every read and append would carry its memory otherwise.
-                None => Box::pin(open_for_caller(shard, id)).await?,
+                None => Box::pin(open_for_caller(self, id)).await?,
             }
         }
     }
 
     /// Opens the partition, unless another task does. It must run to its end: the device would go on with its
     /// removals and renames, under the eyes of the next opening.
-    pub(super) async fn open(
-        &self,
-        shard: &Shard<E>,
-        id: TopicPartition,
-    ) -> Result<(), Unavailable> {
+    pub(super) async fn open(self: &Rc<Self>, id: TopicPartition) -> Result<(), Unavailable> {
         let was_short = matches!(self.places.borrow().get(&id), Some(Place::Short(_)));
-        if !was_short && self.places.borrow().contains_key(&id) || shard.0.phase.gate.is_closed() {
+        if !was_short && self.places.borrow().contains_key(&id) || self.cx.phase.gate.is_closed() {
             return Ok(());
         }
-        let topic = shard.image().topic_by_id(id.topic).ok_or(Unavailable::Unknown)?.clone();
+        let topic = self.cx.image().topic_by_id(id.topic).ok_or(Unavailable::Unknown)?.clone();
         let partition = topic.partition(id.partition).ok_or(Unavailable::Unknown)?.clone();
-        let me = shard.options().me;
+        let me = self.cx.options().me;
         if !partition.replicas.contains(&me) {
             return Err(Unavailable::NotLeader);
         }
-        assert!(shard.owns(id), "a partition is opened by its owner");
+        assert!(self.cx.owns(id), "a partition is opened by its owner");
         let opening = Opening::begin(&self.places, id);
         // This watch is never closed.
-        let _ = shard.0.phase.prepared.reach(1).await;
-        if shard.0.stores.is_missed(id, me) {
+        let _ = self.cx.phase.prepared.reach(1).await;
+        if self.cx.stores.is_missed(id, me) {
             opening.end(Place::Offline("its log directory is offline".into()));
-            self.renew_soon(shard, id);
+            self.renew_soon(id);
             return Ok(());
         }
-        let (config, name) = (Rc::new(shard.log_config(&topic)), topic.name.clone());
+        let (config, name) = (Rc::new(self.cx.log_config(&topic)), topic.name.clone());
         drop(topic);
         let deleted = self.deleted.borrow().last().copied();
         if let Some(deleted) = deleted.filter(|_| self.deleted.borrow().len() > DELETED_MAX) {
-            self.purge_one(shard, deleted).await;
+            self.purge_one(deleted).await;
         }
-        shard.0.stores.choose(shard.env(), id).await;
-        let (env, found) = (shard.env(), self.open_log(shard, id, config).await);
-        let (dir, shared) = shard.0.stores.of(id);
-        let replication = shard.options().broker.replication;
+        self.cx.stores.choose(self.cx.env(), id).await;
+        let (env, found) = (self.cx.env(), self.open_log(id, config).await);
+        let (dir, shared) = self.cx.stores.of(id);
+        let replication = self.cx.options().broker.replication;
         let defect = Defect::of(&found);
         let opened: Result<_, Arc<str>> = match found {
             Err(OpenError::Device(error)) if is_short(&error) => {
@@ -354,7 +383,7 @@ impl<E: NetEnv> Partitions<E> {
                     tracing::warn!(topic = %name, partition = %id.partition, %error,
                         "a partition could not be opened yet");
                 }
-                open_later(shard, id);
+                self.open_later(id);
                 let why: Arc<str> = error.to_string().into();
                 opening.end(Place::Short(why.clone()));
                 return Err(Unavailable::Full(why));
@@ -370,7 +399,7 @@ impl<E: NetEnv> Partitions<E> {
                 {
                     tracing::warn!(%id, %error, "cannot remove an earlier copy");
                 }
-                Ok(Partition::open(env, log, me, replication, &shard.0.notices))
+                Ok(Partition::open(env, log, me, replication, &self.notices))
             }
             Err(error) => {
                 tracing::error!(topic = %name, partition = %id.partition, %error,
@@ -387,55 +416,88 @@ impl<E: NetEnv> Partitions<E> {
         match opened {
             Ok(partition) => {
                 // Before any request may use the partition.
-                roles::apply_role(shard, id, &partition).await;
+                self.apply_role(id, &partition).await;
                 opening.end(Place::Open(partition.clone()));
-                let image = shard.image();
+                let image = self.cx.image();
                 let known = image.partition(id.topic, id.partition);
                 if self.stale.has(id) || known.is_some_and(|it| !it.replicas.contains(&me)) {
-                    self.give_up(shard, id);
+                    self.give_up(id);
                 } else if known.is_some_and(|it| it.adding.contains(&me)) {
                     partition.on_added();
                 }
                 // The partition also missed changes of settings while it was opening.
-                if let Some(topic) = shard.image().topic_by_id(id.topic) {
+                if let Some(topic) = self.cx.image().topic_by_id(id.topic) {
                     let version = PartitionEpoch(known.map_or(0, |known| known.epoch.0));
-                    partition.configure_for(Rc::new(shard.log_config(topic)), version);
+                    partition.configure_for(Rc::new(self.cx.log_config(topic)), version);
                 }
                 // The partition missed the images that arrived meanwhile.
-                roles::apply_role(shard, id, &partition).await;
+                self.apply_role(id, &partition).await;
             }
             Err(why) => opening.end(Place::Offline(why)),
         }
         if let Some(defect) = defect {
-            self.begin_renewal(shard, id, defect);
+            self.begin_renewal(id, defect);
         }
         Ok(())
     }
 
+    /// Has a partition opened that is closed again. No request may ever name that of a follower.
+    fn open_later(&self, id: TopicPartition) {
+        let image = self.cx.image();
+        let known = image.partition(id.topic, id.partition);
+        if known.is_some_and(|it| it.replicas.contains(&self.cx.options().me)) {
+            self.unopened.borrow_mut().retry(id);
+        }
+    }
+
+    /// Gives an opened partition the role that the newest image says.
+    async fn apply_role(&self, id: TopicPartition, partition: &Partition<E>) {
+        loop {
+            let (image, me) = (self.cx.image(), self.cx.options().me);
+            let Some(known) = image.partition(id.topic, id.partition) else { return };
+            if self.is_damaged(id) && known.leader != Some(me) {
+                return;
+            }
+            roles::assign(&image, me, known, partition).await;
+            (self.on_role)(id, partition);
+            if self.cx.image().offset() == image.offset() {
+                return;
+            }
+        }
+    }
+
+    /// Gives a partition its new role in the background, if it is open.
+    pub(crate) fn apply_soon(self: &Rc<Self>, id: TopicPartition) {
+        let Some(partition) = self.opened(id) else { return };
+        let partitions = self.clone();
+        self.cx.env().spawn(Queue::Replication, async move {
+            partitions.apply_role(id, &partition).await;
+        });
+    }
+
     /// Opens the log of a partition that has a directory. A stale copy is replaced by an empty one.
     async fn open_log(
-        &self,
-        shard: &Shard<E>,
+        self: &Rc<Self>,
         id: TopicPartition,
         config: Rc<LogConfig>,
     ) -> Result<Opened<E>, OpenError> {
-        let (env, stores, me) = (shard.env(), &shard.0.stores, shard.options().me);
+        let (env, stores, me) = (self.cx.env(), &self.cx.stores, self.cx.options().me);
         if self.stale.has(id)
-            && shard.image().partition(id.topic, id.partition).is_none_or(|it| is_spare(it, me))
+            && self.cx.image().partition(id.topic, id.partition).is_none_or(|it| is_spare(it, me))
         {
             stores.strike_off(env, id).await?;
             discard(env, &stores.of(id).0).await?;
         }
         self.stale.settle(id);
-        lost::open(shard, id, config).await
+        lost::open(&self.cx, id, config).await
     }
 
     /// Handles stored data that can no longer be read. As leader, this broker keeps serving the
     /// rest of the partition until another broker can lead.
-    pub(crate) fn on_error(&self, shard: &Shard<E>, id: TopicPartition, error: &ReadError) {
+    pub(crate) fn on_error(self: &Rc<Self>, id: TopicPartition, error: &ReadError) {
         if matches!(error, ReadError::Damaged { .. }) && !self.is_damaged(id) {
             tracing::error!(%id, %error, "the copy of a partition is damaged");
-            self.renew_soon(shard, id);
+            self.renew_soon(id);
         }
     }
 
@@ -446,30 +508,29 @@ impl<E: NetEnv> Partitions<E> {
 
     /// Rebuilds a damaged copy in the background, as soon as another replica is complete. A cluster
     /// of one broker has no such replica.
-    pub(crate) fn renew_soon(&self, shard: &Shard<E>, id: TopicPartition) {
-        self.begin_renewal(shard, id, Defect::Damaged);
+    pub(crate) fn renew_soon(self: &Rc<Self>, id: TopicPartition) {
+        self.begin_renewal(id, Defect::Damaged);
     }
 
-    fn begin_renewal(&self, shard: &Shard<E>, id: TopicPartition, defect: Defect) {
-        if shard.options().quorum.is_none() || !self.damaged.borrow_mut().insert(id) {
+    fn begin_renewal(self: &Rc<Self>, id: TopicPartition, defect: Defect) {
+        if self.cx.options().quorum.is_none() || !self.damaged.borrow_mut().insert(id) {
             return;
         }
-        let shard = shard.clone();
-        shard.env().clone().spawn(Queue::Background, async move {
-            let partitions = &shard.0.partitions;
-            partitions.renew(&shard, id, defect).await;
+        let partitions = self.clone();
+        self.cx.env().spawn(Queue::Background, async move {
+            partitions.renew(id, defect).await;
             partitions.damaged.borrow_mut().remove(&id);
-            if shard.0.phase.stopping.value() == 0 {
-                let _ = partitions.get(&shard, id).await;
+            if partitions.cx.phase.stopping.value() == 0 {
+                let _ = partitions.get(id).await;
             }
         });
     }
 
-    async fn renew(&self, shard: &Shard<E>, id: TopicPartition, defect: Defect) {
-        let broker = shard.options().me;
+    async fn renew(self: &Rc<Self>, id: TopicPartition, defect: Defect) {
+        let broker = self.cx.options().me;
         let mut is_told = defect == Defect::Salvaged;
         loop {
-            let image = shard.image();
+            let image = self.cx.image();
             let known = image.partition(id.topic, id.partition);
             let Some(known) = known.filter(|known| known.replicas.contains(&broker)) else {
                 return;
@@ -486,10 +547,10 @@ impl<E: NetEnv> Partitions<E> {
                 partitions: vec![id],
                 are_gone: defect == Defect::Gone,
             };
-            match shard.control(request).await {
+            match self.cx.control(request).await {
                 Some(Reply::LostReplicas(Ok(replaced))) if replaced.contains(&id) => {
                     tracing::warn!(%id, "a damaged or lost copy is given up, and rebuilt from another replica");
-                    return self.remove(shard, id).await;
+                    return self.remove(id).await;
                 }
                 Some(Reply::LostReplicas(Ok(_))) if !std::mem::replace(&mut is_told, true) => {
                     let topic = image.topic_by_id(id.topic).map_or("", |it| &*it.name);
@@ -500,14 +561,14 @@ impl<E: NetEnv> Partitions<E> {
                 _ => {}
             }
             let stopping = async {
-                let _ = shard.0.phase.stopping.reach(1).await;
+                let _ = self.cx.phase.stopping.reach(1).await;
             };
-            let later = shard.env().sleep_until(shard.env().now().after(RENEW_PAUSE));
+            let later = self.cx.env().sleep_until(self.cx.env().now().after(RENEW_PAUSE));
             future::or(stopping, later).await;
-            if shard.0.phase.stopping.value() > 0 {
+            if self.cx.phase.stopping.value() > 0 {
                 return;
             }
-            if defect == Defect::Gap && lost::is_last_resort(shard, id) {
+            if defect == Defect::Gap && lost::is_last_resort(&self.cx, id) {
                 return drop(self.take_out(id, || false).await);
             }
         }
@@ -539,8 +600,8 @@ impl<E: NetEnv> Partitions<E> {
     }
 
     /// Puts changed settings of a topic in force.
-    pub(crate) fn configure(&self, shard: &Shard<E>, topic: &Topic) {
-        let config = Rc::new(shard.log_config(topic));
+    pub(crate) fn configure(self: &Rc<Self>, topic: &Topic) {
+        let config = Rc::new(self.cx.log_config(topic));
         for (id, partition) in self.of(topic.id) {
             let version = topic.partition(id.partition).map_or(0, |known| known.epoch.0);
             partition.configure_for(config.clone(), PartitionEpoch(version));
@@ -558,39 +619,39 @@ impl<E: NetEnv> Partitions<E> {
         open.collect()
     }
 
-    /// The partition's copy is [stale](strays): removes its files in the background.
-    pub(crate) fn give_up(&self, shard: &Shard<E>, id: TopicPartition) {
+    /// The partition's copy is stale: removes its files in the background.
+    pub(crate) fn give_up(self: &Rc<Self>, id: TopicPartition) {
         if let Some(partition) = self.opened(id) {
             partition.retire();
-            roles::apply_soon(shard, id);
+            self.apply_soon(id);
         }
         if self.stale.add(id) {
-            let shard = shard.clone();
-            shard.env().clone().spawn(Queue::Background, async move {
-                while let Some(id) = shard.0.partitions.stale.next() {
-                    shard.0.partitions.remove_stale(&shard, id).await;
-                    shard.env().turn().await;
+            let partitions = self.clone();
+            self.cx.env().spawn(Queue::Background, async move {
+                while let Some(id) = partitions.stale.next() {
+                    partitions.remove_stale(id).await;
+                    partitions.cx.env().turn().await;
                 }
             });
         }
     }
 
-    async fn remove_stale(&self, shard: &Shard<E>, id: TopicPartition) {
+    async fn remove_stale(self: &Rc<Self>, id: TopicPartition) {
         let is_wanted = || {
-            let image = shard.image();
+            let image = self.cx.image();
             let known = image.partition(id.topic, id.partition);
-            known.is_some_and(|known| known.replicas.contains(&shard.options().me))
+            known.is_some_and(|known| known.replicas.contains(&self.cx.options().me))
         };
         // This watch is never closed.
-        let _ = shard.0.phase.prepared.reach(1).await;
+        let _ = self.cx.phase.prepared.reach(1).await;
         let Some(taken) = self.take_out(id, || !self.stale.has(id)).await else { return };
         // Otherwise the opening discards it.
-        if !is_wanted() && self.vacate(shard, id, discard).await.is_ok() {
+        if !is_wanted() && self.vacate(id, discard).await.is_ok() {
             self.stale.settle(id);
         }
         drop(taken);
         if is_wanted() {
-            let _ = self.get(shard, id).await;
+            let _ = self.get(id).await;
         }
     }
 
@@ -604,70 +665,69 @@ impl<E: NetEnv> Partitions<E> {
     }
 
     /// Closes the topic's partitions of this shard and removes their files.
-    pub(crate) async fn purge(&self, shard: &Shard<E>, topic: TopicId) {
+    pub(crate) async fn purge(self: &Rc<Self>, topic: TopicId) {
         let ids: Vec<_> = {
             let (first, last) = range_of(topic);
             self.places.borrow().range(first..=last).map(|(id, _)| *id).collect()
         };
         for id in ids {
-            self.purge_one(shard, id).await;
+            self.purge_one(id).await;
         }
-        shard.0.stores.finish_extents().await;
-        shard.0.stores.forget(topic);
+        self.cx.stores.finish_extents().await;
+        self.cx.stores.forget(topic);
     }
 
-    async fn purge_one(&self, shard: &Shard<E>, id: TopicPartition) {
+    async fn purge_one(self: &Rc<Self>, id: TopicPartition) {
         self.deleted.borrow_mut().remove(&id);
-        shard.0.moves.cancel(id);
+        self.moves.cancel(id);
         let _taken = self.take_out(id, || false).await;
-        if shard.0.stores.place(id).is_some() {
-            let (dir, _) = shard.0.stores.of(id);
-            if let Err(error) = remove_files(shard.env(), &dir).await {
+        if self.cx.stores.place(id).is_some() {
+            let (dir, _) = self.cx.stores.of(id);
+            if let Err(error) = remove_files(self.cx.env(), &dir).await {
                 tracing::warn!(dir = %dir.display(), %error, "cannot remove a deleted topic");
             }
         }
     }
 
     /// Closes a damaged copy and frees its place. It stays offline for as long as that fails.
-    async fn remove(&self, shard: &Shard<E>, id: TopicPartition) {
+    async fn remove(self: &Rc<Self>, id: TopicPartition) {
         while let Some(taken) = self.take_out(id, || false).await
-            && let Err(error) = self.vacate(shard, id, set_aside).await
+            && let Err(error) = self.vacate(id, set_aside).await
         {
             taken.end(Place::Offline("its damaged copy cannot be removed".into()));
             // After a failed sync, the next try would take the rename for durable.
             if !is_short(&error) {
                 return;
             }
-            shard.env().sleep_until(shard.env().now().after(RENEW_PAUSE)).await;
-            if shard.0.phase.stopping.value() > 0 {
+            self.cx.env().sleep_until(self.cx.env().now().after(RENEW_PAUSE)).await;
+            if self.cx.phase.stopping.value() > 0 {
                 return;
             }
         }
-        shard.0.stores.dirs.keeps_damaged.store(true, Ordering::Release);
+        self.cx.stores.dirs.keeps_damaged.store(true, Ordering::Release);
     }
 
     /// Frees the place of a partition that is taken out. While the files are there, no
     /// other directory may get a copy.
     async fn vacate(
-        &self,
-        shard: &Shard<E>,
+        self: &Rc<Self>,
         id: TopicPartition,
         how: impl AsyncFn(&E, &Path) -> io::Result<()>,
     ) -> io::Result<()> {
-        shard.0.moves.cancel(id);
-        shard.0.stores.strike_off(shard.env(), id).await.inspect_err(|error| {
+        self.moves.cancel(id);
+        self.cx.stores.strike_off(self.cx.env(), id).await.inspect_err(|error| {
             tracing::warn!(%id, %error, "cannot strike a partition off the inventory");
         })?;
-        if let Some(at) = shard.0.stores.place(id) {
-            let (dir, _) = shard.0.stores.of(id);
-            if let Err(error) = how(shard.env(), &dir).await {
+        if let Some(at) = self.cx.stores.place(id) {
+            let (dir, _) = self.cx.stores.of(id);
+            if let Err(error) = how(self.cx.env(), &dir).await {
                 tracing::warn!(dir = %dir.display(), %error, "cannot remove partition files");
-                if !shard.0.stores.has_failed(at) {
+                if !self.cx.stores.has_failed(at) {
                     return Err(error);
                 }
             }
         }
-        shard.0.stores.leave(id);
+        self.cx.stores.leave(id);
         Ok(())
     }
 
@@ -700,30 +760,30 @@ impl<E: NetEnv> Partitions<E> {
     }
 
     /// Takes a failed log directory's partitions offline, and rebuilds those that have replicas.
-    pub(crate) fn lose(&self, shard: &Shard<E>, lost: Vec<TopicPartition>) {
+    pub(crate) fn lose(self: &Rc<Self>, lost: Vec<TopicPartition>) {
         for id in lost {
-            if shard.options().quorum.is_some() {
-                self.renew_soon(shard, id);
+            if self.cx.options().quorum.is_some() {
+                self.renew_soon(id);
                 continue;
             }
-            let shard = shard.clone();
-            shard.env().clone().spawn(Queue::Background, async move {
-                shard.0.partitions.set_offline(id, "its log directory has failed").await;
+            let partitions = self.clone();
+            self.cx.env().spawn(Queue::Background, async move {
+                partitions.set_offline(id, "its log directory has failed").await;
             });
         }
     }
 
     /// Resolves a partition that is in two log directories. A copy that was rebuilt while the other
     /// was missing is the newer one. Otherwise the broker cannot tell which is newer.
-    pub(crate) async fn settle_twice(&self, shard: &Shard<E>, twice: Twice) {
+    pub(crate) async fn settle_twice(self: &Rc<Self>, twice: Twice) {
         let Twice { id, other, is_spent, returns } = twice;
-        let (newer, _) = shard.0.stores.of(id);
+        let (newer, _) = self.cx.stores.of(id);
         let (dir, copy) = (newer.display(), other.display());
         if is_spent {
             tracing::info!(%copy, "a copy is given up: the partition is in {dir} by now");
-            let env = shard.env();
+            let env = self.cx.env();
             let freed = if returns { keep(env, &other).await } else { discard(env, &other).await };
-            shard.0.stores.dirs.keeps_damaged.store(true, Ordering::Release);
+            self.cx.stores.dirs.keeps_damaged.store(true, Ordering::Release);
             let removed = match freed {
                 Ok(()) => remove_mark(env, &newer).await,
                 failed => failed,
@@ -740,30 +800,30 @@ impl<E: NetEnv> Partitions<E> {
     }
 
     /// Syncs and closes all partitions. Returns how many failed.
-    pub(crate) async fn close(&self, shard: &Shard<E>) -> usize {
+    pub(crate) async fn close(self: &Rc<Self>) -> usize {
         let failed = Rc::new(Cell::new(0));
-        let (count, stores) = (failed.clone(), shard.clone());
+        let (count, cx) = (failed.clone(), self.cx.clone());
         // Skips failed directories: their failure is already known.
         let is_usable = move |id| {
-            let (place, stores) = (stores.0.stores.place(id), &stores.0.stores);
+            let (place, stores) = (cx.stores.place(id), &cx.stores);
             place.is_some_and(|at| !stores.dirs.all[at].has_failed())
         };
         let all = self.all().into_iter().filter(move |(id, _)| is_usable(*id));
-        let closing = shard.clone();
+        let closing = self.cx.clone();
         let each = all.map(move |(id, partition)| {
             let failed = count.clone();
-            let shard = closing.clone();
+            let cx = closing.clone();
             async move {
                 if let Err(error) = partition.close().await {
                     tracing::error!(%id, %error, "a log was not closed in good order");
                     failed.set(failed.get() + 1);
                 }
-                shard.0.stores.store_extent(shard.env(), partition.log()).await;
+                cx.stores.store_extent(cx.env(), partition.log()).await;
             }
         });
         // Each opens files for its checkpoint, so a low limit of descriptors allows fewer at a time.
-        let closing_max = shard.options().bounds.old_files_max.clamp(1, CLOSING_MAX);
-        bounded(shard.env(), Queue::Storage, closing_max, each).await;
+        let closing_max = self.cx.options().bounds.old_files_max.clamp(1, CLOSING_MAX);
+        bounded(self.cx.env(), Queue::Storage, closing_max, each).await;
         failed.get()
     }
 }

@@ -82,7 +82,7 @@ impl<E: NetEnv> Lifecycle<E> {
             rack: options.broker.rack.clone(),
             cluster: Some(options.cluster.clone()),
         };
-        if shard.0.phase.has_lost_records.get() {
+        if shard.phase.has_lost_records.get() {
             registration.lost = registration.lost.max(Loss::Recent);
         }
         if options.log.text("flush.messages").is_some_and(|it| it.trim().parse() != Ok(1_u64)) {
@@ -130,7 +130,7 @@ impl<E: NetEnv> Lifecycle<E> {
                 None => tracing::info!("no controller is reached yet; trying again"),
             }
             env.sleep_until(env.now().after(REGISTER_PAUSE)).await;
-            if shard.0.phase.stopping.value() > 0 {
+            if shard.phase.stopping.value() > 0 {
                 return Err(StartError::Refused("stopped before it could join".into()));
             }
         }
@@ -208,7 +208,7 @@ impl<E: NetEnv> Lifecycle<E> {
     /// only after it was unregistered, until it is a member again.
     async fn stay(&self) {
         let Inner { shard, free, .. } = &*self.0;
-        let published = &shard.0.metadata.published;
+        let published = &shard.metadata.published;
         let mut next = 0;
         loop {
             let news = async { published.reach(next).await.is_ok() };
@@ -232,7 +232,7 @@ impl<E: NetEnv> Lifecycle<E> {
         let heartbeat = Heartbeat {
             broker: inner.shard.options().me,
             epoch,
-            reached: Offset::new(inner.shard.0.metadata.image_offset.value()),
+            reached: Offset::new(inner.shard.metadata.image_offset.value()),
             want_shutdown: inner.leaving.get(),
             clock: self.own_clock(),
         };

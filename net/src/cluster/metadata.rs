@@ -24,7 +24,7 @@ use engine::wait::{Closed, Watch};
 use futures_lite::future;
 use security::Connector;
 
-use crate::broker::maintenance;
+use crate::broker::background;
 use crate::broker::shard::{Options, QuorumOptions, Shard};
 use crate::cluster::controller_client::Controllers;
 use crate::cluster::controller_server;
@@ -275,7 +275,7 @@ async fn follow<E: NetEnv>(access: ControllerAccess<E>, stopping: Watch) {
 
 /// Opens the metadata on shard 0, and lets the shards ask the controller.
 pub async fn start<E: NetEnv>(shard: &Shard<E>) -> Result<ControllerAccess<E>, StartError> {
-    let stopping = shard.0.phase.stopping.clone();
+    let stopping = shard.phase.stopping.clone();
     let access = ControllerAccess::open(shard.env(), shard.options(), stopping).await?;
     let control = {
         let (published, access) = (shard.published().clone(), access.clone());
@@ -286,9 +286,9 @@ pub async fn start<E: NetEnv>(shard: &Shard<E>) -> Result<ControllerAccess<E>, S
             decided
         }
     };
-    *shard.0.metadata.control.borrow_mut() = Some(Box::new(control));
+    *shard.metadata.control.borrow_mut() = Some(Box::new(control));
     if let Some(described) = access.voter().cloned() {
-        *shard.0.metadata.quorum_status.borrow_mut() = Some(Box::new(move || described.status()));
+        *shard.metadata.quorum_status.borrow_mut() = Some(Box::new(move || described.status()));
     }
     Ok(access)
 }
@@ -319,7 +319,7 @@ pub(crate) async fn publish_all<E: NetEnv>(
         next = image.offset().plus(1);
         let offset = image.offset().value();
         shard.publish(image).await;
-        shard.0.metadata.published.raise(offset);
+        shard.metadata.published.raise(offset);
     }
 }
 
@@ -327,5 +327,5 @@ pub(crate) async fn publish_all<E: NetEnv>(
 pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>, access: &ControllerAccess<E>, from: Offset) {
     let env = shard.env();
     env.spawn(Queue::Request, publish_all(shard.clone(), access.clone(), from));
-    env.spawn(Queue::Background, maintenance::purge(shard.clone()));
+    env.spawn(Queue::Background, background::purge(shard.clone()));
 }

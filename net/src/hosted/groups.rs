@@ -154,7 +154,7 @@ pub async fn commit_in_transaction<E: NetEnv>(
         return Err(ErrorCode::NotCoordinator);
     }
     let owner = shard.owner(location.partition);
-    if owner == shard.0.index {
+    if owner == shard.index {
         return commit_here(shard, location.partition, by, commit).await;
     }
     let there =
@@ -176,7 +176,7 @@ pub(crate) async fn commit_here<E: NetEnv>(
     let guard = match verification.map_err(|error| errors::of_hosted(&error))? {
         Verification::Ongoing => None,
         Verification::Needed(guard) => {
-            shard.0.producers.on_verifications(1);
+            shard.partitions().producers.on_verifications(1);
             let ask = Confirm {
                 tenant: by.tenant,
                 transactional_id: by.transactional_id,
@@ -196,9 +196,9 @@ pub(crate) async fn commit_here<E: NetEnv>(
     let deadline = shard.env().now().after(shard.options().broker.offsets_topic.commit_max);
     let mut request = Request::CommitOffsets(commit);
     super::memory::admit(shard, &runtime, by.tenant, &mut request)?;
-    if let Some(partition) = guard.and_then(|_| shard.0.partitions.opened(id)) {
+    if let Some(partition) = guard.and_then(|_| shard.partitions().opened(id)) {
         let new = engine::batch::Producer { id: producer, epoch, base_sequence: None };
-        if !crate::broker::producers::admit(shard, &partition, by.tenant, new) {
+        if !crate::broker::producers::admit(shard.partitions(), &partition, by.tenant, new) {
             return Err(ErrorCode::PolicyViolation);
         }
     }

@@ -101,7 +101,7 @@ async fn send_once<E: NetEnv>(
         .collect();
     let mut pause = PAUSE_MIN;
     loop {
-        let seen = shard.0.metadata.image_offset.value();
+        let seen = shard.metadata.image_offset.value();
         left = write_all(shard, &marker, left).await;
         if left.is_empty() {
             let done = Request::MarkersWritten(effect.decision.clone());
@@ -113,12 +113,12 @@ async fn send_once<E: NetEnv>(
         let host = Transactions::host(shard);
         let leads =
             host.all().iter().any(|(id, running)| *id == location && running.epoch() == epoch);
-        if !leads || shard.0.phase.stopping.value() > 0 {
+        if !leads || shard.phase.stopping.value() > 0 {
             return;
         }
         let slept = shard.env().sleep_until(shard.env().now().after(pause));
         let changed = async {
-            let _ = shard.0.metadata.image_offset.reach(seen + 1).await;
+            let _ = shard.metadata.image_offset.reach(seen + 1).await;
         };
         future::or(slept, changed).await;
         pause = (pause * 2).min(PAUSE_MAX);
@@ -143,7 +143,7 @@ async fn write_all<E: NetEnv>(shard: &Shard<E>, marker: &Marker, left: Left) -> 
         let leader = leader.expect("taken out above");
         async move {
             let work = if partitions.len() > FEW_MAX { Work::MarkMany } else { Work::Mark };
-            let _place = shard.0.queues.enter(Tenant::COORDINATORS, work(leader)).await;
+            let _place = shard.queues.enter(Tenant::COORDINATORS, work(leader)).await;
             let mut codes = Vec::with_capacity(partitions.len());
             for some in partitions.chunks(REQUEST_PARTITIONS_MAX) {
                 codes.extend(match leader == shard.options().me {
@@ -265,7 +265,7 @@ async fn confirmed<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, code: ErrorC
     if !matches!(code, ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced) {
         return code;
     }
-    let Some(partition) = shard.0.partitions.opened(id) else {
+    let Some(partition) = shard.partitions().opened(id) else {
         return ErrorCode::NotLeaderOrFollower;
     };
     partition.log().hurry();
@@ -279,7 +279,7 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
         if marker.commit {
             return ErrorCode::ClusterAuthorizationFailed;
         }
-        let partition = match shard.0.partitions.get(shard, id).await {
+        let partition = match shard.partitions().get(id).await {
             Ok(partition) => partition,
             Err(error) => return errors::of_unavailable(&error),
         };
@@ -308,13 +308,13 @@ async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Mar
         };
         return ended.map_or_else(of_partition, |()| ErrorCode::None);
     }
-    let partition = match shard.0.partitions.get(shard, id).await {
+    let partition = match shard.partitions().get(id).await {
         Ok(partition) => partition,
         Err(error) => return errors::of_unavailable(&error),
     };
     append::claim_file(shard, Tenant::of_task(shard.env()), &partition).await;
     if !partition.log().with_producers(|all| all.knows(marker.producer)) {
-        shard.0.producers.request();
+        shard.partitions().producers.request();
     }
     match partition.append_marker(marker) {
         Ok(ticket) => ticket

@@ -120,7 +120,7 @@ pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missin
     let location = location.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let leader = location.leader.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     if leader != shard.options().me {
-        let entered = shard.0.queues.enter(ask.tenant, Work::Confirm(leader));
+        let entered = shard.queues.enter(ask.tenant, Work::Confirm(leader));
         let place = in_time(shard, Some(shard.env().now().after(CONFIRM_MAX)), entered).await;
         let _place = place.ok_or(ErrorCode::CoordinatorNotAvailable)?;
         return confirm_there(shard, leader, &ask).await;

@@ -168,10 +168,10 @@ async fn look_all<E: NetEnv>(shard: &Shard<E>, begins: Vec<Begin>) -> Vec<(Begin
 
 /// Checks whether the transactions are open in partitions of this shard.
 pub(crate) async fn look<E: NetEnv>(shard: &Shard<E>, begins: &[Begin]) -> Vec<Found> {
-    shard.0.producers.on_verifications(begins.len());
+    shard.partitions().producers.on_verifications(begins.len());
     let mut found = Vec::with_capacity(begins.len());
     for begin in begins {
-        let partition = shard.0.partitions.get(shard, begin.id).await;
+        let partition = shard.partitions().get(begin.id).await;
         found.push(match partition {
             Ok(partition) => partition
                 .verification(begin.producer, begin.bumps)

@@ -318,7 +318,7 @@ impl<E: NetEnv> Fetcher<E> {
             if pending.is_empty() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
-        for journal in self.source.shard.0.stores.journals().filter(|it| it.is_congested()) {
+        for journal in self.source.shard.stores.journals().filter(|it| it.is_congested()) {
             journal.room().await;
         }
         let has_more = asked
@@ -360,14 +360,14 @@ impl<E: NetEnv> Fetcher<E> {
                 entry.served.set(self.responses);
                 entry.on_fetched(&fetched, shard.env().now());
                 self.spend(bytes);
-                shard.0.producers.request();
+                shard.partitions().producers.request();
             }
             Err(CopyError::Failed(failure)) => {
                 entry.on_fetched(&fetched, shard.env().now());
                 entry.on_failure(&failure);
             }
             Err(refused) => {
-                shard.retain_soon();
+                shard.partitions().retain_soon();
                 entry.back_off(refused.to_string().into(), shard.env().now());
             }
         }

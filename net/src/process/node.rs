@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use coordinator::image::delta::Delta;
 use coordinator::metadata::Metadata;
 use coordinator::quorum::Refusal;
 use engine::env::{Queue, Trouble};
@@ -16,10 +17,10 @@ use engine::{StoreError, journal};
 use futures_lite::future;
 use nix::libc;
 
+use crate::broker::background;
 use crate::broker::calls::ShardEnds;
 use crate::broker::concurrency::together;
-use crate::broker::maintenance;
-use crate::broker::roles;
+use crate::broker::isr;
 use crate::broker::shard::{Options, Shard};
 use crate::broker::survey;
 use crate::cluster::controller_server;
@@ -116,10 +117,11 @@ pub async fn run_shard<E: NetEnv>(
     process: impl Process,
     stop: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
-    let shard = Shard::new(&env, index, count, options, ends, |shard, delta| {
+    let on_image = |shard: &Shard<E>, delta: &Delta| {
         hosted::on_image(shard, delta);
         mirror::on_image(shard);
-    });
+    };
+    let shard = Shard::new(&env, (index, count), options, ends, on_image, hosted::on_role);
     let control = shard.options().broker.cluster.as_ref().and_then(|c| c.control.clone());
     let control = control.map(|listener| listener.name);
     let surveys = answer_surveys(&process, async || survey::take(&shard).await);
@@ -128,7 +130,7 @@ pub async fn run_shard<E: NetEnv>(
     let controller = match index {
         0 => {
             // A log may have been on any shard before.
-            let _ = shard.0.phase.replayed.reach(count as u64 - 1).await;
+            let _ = shard.phase.replayed.reach(count as u64 - 1).await;
             shard.prepare().await?;
             let access = metadata::start(&shard).await?;
             let mut bindings = bindings;
@@ -137,12 +139,12 @@ pub async fn run_shard<E: NetEnv>(
                 let listener =
                     env.listen(bindings.remove(at).1).await.map_err(NodeError::Listen)?;
                 let metadata = access.voter().expect("it has a coordinators' listener").clone();
-                let stopping = shard.0.phase.released.clone();
+                let stopping = shard.phase.released.clone();
                 env.spawn(
                     Queue::Replication,
                     controller_server::serve(
                         env.clone(),
-                        shard.0.options.clone(),
+                        shard.options.clone(),
                         listener,
                         metadata,
                         stopping,
@@ -169,7 +171,7 @@ pub async fn run_shard<E: NetEnv>(
         _ => {
             // Shard 0 sends the first image when this broker is registered.
             let has_image = async {
-                let _ = shard.0.metadata.image_offset.reach(1).await;
+                let _ = shard.metadata.image_offset.reach(1).await;
                 true
             };
             let stopped = async {
@@ -184,24 +186,24 @@ pub async fn run_shard<E: NetEnv>(
             None
         }
     };
-    for (_, store) in shard.0.stores.working().filter(|(_, store)| store.has_lost_records()) {
+    for (_, store) in shard.stores.working().filter(|(_, store)| store.has_lost_records()) {
         // The controller knows by now.
         if let Err(error) = store.acknowledge_loss().await {
             tracing::warn!(%error, "the next start will report the damaged journal again");
         }
     }
     env.spawn(Queue::Request, server::guard::run(shard.clone()));
-    maintenance::begin(&shard);
+    background::begin(&shard);
     if shard.options().quorum.is_some() {
         env.spawn(Queue::Replication, replica::follower::run(shard.clone()));
-        env.spawn(Queue::Replication, roles::alter_partitions(shard.clone()));
+        env.spawn(Queue::Replication, isr::alter_partitions(shard.clone()));
     }
     process.ready();
     let stopped = async {
         stop.await;
         Ok(())
     };
-    let disk = async { Err(NodeError::Disk(shard.0.stores.shared(0).disk.failure().await)) };
+    let disk = async { Err(NodeError::Disk(shard.stores.shared(0).disk.failure().await)) };
     let log_dirs = async {
         lose_log_dirs(&shard, &process).await;
         std::future::pending().await
@@ -219,7 +221,7 @@ pub async fn run_shard<E: NetEnv>(
         lifecycle.leave().await;
         shard.release();
     } else if shard.options().quorum.is_some() {
-        let _ = shard.0.phase.released.reach(1).await;
+        let _ = shard.phase.released.reach(1).await;
     }
     shard.stop().await?;
     if let Some((access, _)) = controller {
@@ -230,7 +232,7 @@ pub async fn run_shard<E: NetEnv>(
 
 /// Restores the log data of all shards that a crash has lost. A broker's shards share this work instead.
 pub async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
-    let (stores, mutant) = (&shard.0.stores, shard.options().journal.mutant);
+    let (stores, mutant) = (&shard.stores, shard.options().journal.mutant);
     for (at, _) in stores.working() {
         let replayed = journal::recover(shard.env(), &stores.dirs.all[at].path, mutant).await;
         on_replayed(shard, at, replayed)?;
@@ -240,19 +242,19 @@ pub async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
 
 /// Replays this shard's share of the journals, in all directories at once, and tells shard 0.
 async fn replay<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
-    let stores = &shard.0.stores;
+    let stores = &shard.stores;
     let each = stores.working().map(|(at, store)| async move {
         if at > 0 && armed(shard.options().journal.mutant) == Some(Mutant::ReplayOtherDevice) {
-            let own = stores.dirs.all[at].path.join(journal::DIR).join(shard.0.index.to_string());
+            let own = stores.dirs.all[at].path.join(journal::DIR).join(shard.index.to_string());
             let _ = shard.env().remove(&own).await;
         }
         on_replayed(shard, at, store.replay().await.map_err(cause))
     });
     together(each.collect()).await.into_iter().collect::<Result<(), _>>()?;
     let has_lost = stores.working().any(|(_, store)| store.has_lost_records());
-    let is_other = shard.0.index > 0;
+    let is_other = shard.index > 0;
     let tell = move |first: &Shard<E>| {
-        let phase = &first.0.phase;
+        let phase = &first.phase;
         phase.has_lost_records.update(|before| before || has_lost);
         phase.replayed.raise(phase.replayed.value() + u64::from(is_other));
     };
@@ -268,7 +270,7 @@ fn on_replayed<E: NetEnv>(
     at: usize,
     replayed: io::Result<journal::Replayed>,
 ) -> Result<(), NodeError> {
-    let stores = &shard.0.stores;
+    let stores = &shard.stores;
     match replayed {
         Ok(replayed) if replayed.lacked_bytes > 0 => {
             let (dir, bytes) = (stores.dirs.all[at].path.display(), replayed.lacked_bytes);
@@ -294,7 +296,7 @@ fn cause(error: StoreError) -> io::Error {
 
 /// Takes a log directory offline when its device fails. A failure of the first ends the process.
 pub async fn lose_log_dirs<E: NetEnv>(shard: &Shard<E>, process: &impl Process) {
-    let stores = &shard.0.stores;
+    let stores = &shard.stores;
     let each = (1..stores.dirs.all.len()).map(|at| async move {
         let why = stores.shared(at).disk.failure().await;
         stores.fail(at, &why);
@@ -303,9 +305,9 @@ pub async fn lose_log_dirs<E: NetEnv>(shard: &Shard<E>, process: &impl Process) 
             let dir = stores.dirs.all[at].path.display();
             tracing::error!(%dir, why, "a log directory has failed: its partitions are offline");
             process.log_dir_failed(at);
-            shard.call_others(move |shard| shard.0.stores.fail(at, &why));
+            shard.call_others(move |shard| shard.stores.fail(at, &why));
         }
-        shard.0.partitions.lose(shard, lost);
+        shard.partitions().lose(lost);
     });
     together(each.collect()).await;
 }
@@ -339,7 +341,7 @@ async fn join<E: NetEnv>(
         process.registered().await;
     }
     metadata::begin(shard, access, at);
-    let _ = shard.0.metadata.published.reach(at.value()).await;
+    let _ = shard.metadata.published.reach(at.value()).await;
     lifecycle.first_heartbeat().await;
     lifecycle.begin();
     // As in Kafka, the listeners open when the controller has unfenced this broker. After "ready",
@@ -348,7 +350,7 @@ async fn join<E: NetEnv>(
     if shard.options().quorum.is_none() {
         // It leads everything from now on; clients need not find out one by one.
         let _ = access.at_least(at.plus(1)).await;
-        let _ = shard.0.metadata.published.reach(access.image().offset().value()).await;
+        let _ = shard.metadata.published.reach(access.image().offset().value()).await;
     }
     Ok(lifecycle)
 }
@@ -407,7 +409,7 @@ pub async fn run_coordinator<E: NetEnv>(
 impl<E: NetEnv> Shard<E> {
     /// Starts the stores, after which logs may be opened. Runs after the crash recovery of all shards.
     pub async fn prepare(&self) -> Result<(), NodeError> {
-        let (env, stores) = (self.env(), &self.0.stores);
+        let (env, stores) = (self.env(), &self.stores);
         for (at, store) in stores.working() {
             match store.start().await.map_err(cause) {
                 Ok(()) => {
@@ -424,28 +426,28 @@ impl<E: NetEnv> Shard<E> {
             stores.shared(at).disk.fail("it could not be used at the start");
         }
         for one in stores.look(env, |id| self.owns(id)).await.map_err(NodeError::Journal)? {
-            self.0.partitions.settle_twice(self, one).await;
+            self.partitions().settle_twice(one).await;
         }
-        self.0.phase.prepared.raise(1);
+        self.phase.prepared.raise(1);
         Ok(())
     }
 
     /// Lets all shards stop. In a cluster they have waited for that: until this broker has given
     /// its leaderships away, all of them serve.
     fn release(&self) {
-        self.0.phase.released.raise(1);
-        self.call_others(|shard| shard.0.phase.released.raise(1));
+        self.phase.released.raise(1);
+        self.call_others(|shard| shard.phase.released.raise(1));
     }
 
     /// Stops cleanly: refuses new connections and requests, completes those in flight, and syncs
     /// and checkpoints the logs. Logs stay open until all shards have responded, because a request
     /// on one shard may wait for a partition of another.
     async fn stop(&self) -> Result<(), NodeError> {
-        self.0.phase.stopping.raise(1);
+        self.phase.stopping.raise(1);
         hosted::stop(self);
         let until = self.env().now().after(DRAIN_MAX);
         let drained = async {
-            self.0.phase.gate.close().await;
+            self.phase.gate.close().await;
             true
         };
         let late = async {
@@ -453,20 +455,20 @@ impl<E: NetEnv> Shard<E> {
             false
         };
         if !future::or(drained, late).await {
-            let left = self.0.phase.gate.inside();
-            tracing::warn!(shard = self.0.index, left, "connections were cut off");
+            let left = self.phase.gate.inside();
+            tracing::warn!(shard = self.index, left, "connections were cut off");
         }
-        self.call_others(|shard| shard.0.phase.drained.raise(shard.0.phase.drained.value() + 1));
-        let others = self.0.count as u64 - 1;
+        self.call_others(|shard| shard.phase.drained.raise(shard.phase.drained.value() + 1));
+        let others = self.count as u64 - 1;
         let all = async {
-            let _ = self.0.phase.drained.reach(others).await;
+            let _ = self.phase.drained.reach(others).await;
         };
         future::or(all, self.env().sleep_until(until)).await;
-        let failed = self.0.partitions.close(self).await;
+        let failed = self.partitions().close().await;
         if failed > 0 {
             return Err(NodeError::Unclean(failed));
         }
-        for (_, store) in self.0.stores.working() {
+        for (_, store) in self.stores.working() {
             store.close().await.map_err(cause).map_err(NodeError::Journal)?;
         }
         Ok(())

@@ -66,21 +66,21 @@ struct Sent {
 pub async fn run<E: NetEnv>(shard: Shard<E>) {
     let upstreams: Upstreams<E> = Rc::default();
     loop {
-        let count = shard.0.notices.count();
+        let count = shard.partitions().notices.count();
         let seen = count.value();
-        let mut noted = shard.0.notices.take();
+        let mut noted = shard.partitions().notices.take();
         for &id in &noted {
             look(&shard, &upstreams, id);
         }
         // Only leaders propose, and a follower has a notice with each sync.
-        noted.retain(|&id| shard.0.partitions.opened(id).is_some_and(|it| it.is_leader()));
+        noted.retain(|&id| shard.partitions().opened(id).is_some_and(|it| it.is_leader()));
         if !noted.is_empty() {
             shard.0.isr.asks.borrow_mut().extend(noted);
             shard.0.isr.asking.raise(shard.0.isr.asking.value() + 1);
         }
-        let stopping = shard.0.phase.stopping.reach(1);
+        let stopping = shard.phase.stopping.reach(1);
         let _ = future::or(count.reach(seen + 1), stopping).await;
-        if shard.0.phase.stopping.value() > 0 {
+        if shard.phase.stopping.value() > 0 {
             upstreams.borrow().values().for_each(|upstream| upstream.woken());
             return;
         }
@@ -90,9 +90,9 @@ pub async fn run<E: NetEnv>(shard: Shard<E>) {
 
 /// A partition has news, perhaps for a stream.
 fn look<E: NetEnv>(shard: &Shard<E>, upstreams: &Upstreams<E>, id: TopicPartition) {
-    let partition = shard.0.partitions.opened(id);
+    let partition = shard.partitions().opened(id);
     if partition.as_ref().is_some_and(|partition| partition.is_damaged()) {
-        shard.0.partitions.renew_soon(shard, id);
+        shard.partitions().renew_soon(id);
     }
     let followed = partition.as_ref().and_then(|partition| partition.followed());
     for (leader, upstream) in &*upstreams.borrow() {
@@ -138,7 +138,7 @@ impl<E: NetEnv> Upstream<E> {
     }
 
     fn is_stopping(&self) -> bool {
-        self.shard.0.phase.stopping.value() > 0
+        self.shard.phase.stopping.value() > 0
     }
 
     async fn run(self: Rc<Self>) {
@@ -160,7 +160,7 @@ impl<E: NetEnv> Upstream<E> {
             let until = self.fetcher.borrow().deadline();
             if let Some(until) = until {
                 let stopping = async {
-                    let _ = self.shard.0.phase.stopping.reach(1).await;
+                    let _ = self.shard.phase.stopping.reach(1).await;
                 };
                 future::or(stopping, env.sleep_until(until)).await;
             }
@@ -174,7 +174,7 @@ impl<E: NetEnv> Upstream<E> {
         let (me, _) = self.registrations();
         let mut over = pin!(async {
             let stopping = async {
-                let _ = self.shard.0.phase.stopping.reach(1).await;
+                let _ = self.shard.phase.stopping.reach(1).await;
             };
             future::or(stopping, self.registered_anew()).await;
         });
@@ -213,7 +213,7 @@ impl<E: NetEnv> Upstream<E> {
     /// registration no longer count. A restarted leader, perhaps after a power cut, does not know
     /// the connection.
     async fn registered_anew(&self) {
-        let (offset, before) = (&self.shard.0.metadata.image_offset, self.registrations());
+        let (offset, before) = (&self.shard.metadata.image_offset, self.registrations());
         while self.registrations() == before {
             let _ = offset.reach(offset.value() + 1).await;
         }
@@ -273,9 +273,9 @@ impl<E: NetEnv> Upstream<E> {
 
     /// The network may be faster than the devices of these partitions, and each batch that waits takes memory.
     async fn wait_for_journals(&self, deliveries: &[Delivery<&[u8]>]) {
-        for journal in self.shard.0.stores.journals().filter(|it| it.is_congested()) {
+        for journal in self.shard.stores.journals().filter(|it| it.is_congested()) {
             let mut all =
-                deliveries.iter().filter_map(|it| self.shard.0.partitions.opened(it.answer.id));
+                deliveries.iter().filter_map(|it| self.shard.partitions().opened(it.answer.id));
             if all.any(|it| it.log().congested_journal().is_some_and(|its| its.is_same(journal))) {
                 journal.room_unless_stalled().await;
             }
@@ -318,11 +318,11 @@ impl<E: NetEnv> Upstream<E> {
 
     async fn carry_out(&self, delivery: &Delivery<&[u8]>) {
         let AnswerPart { id, .. } = delivery.answer;
-        let Some(partition) = self.shard.0.partitions.opened(id) else {
+        let Some(partition) = self.shard.partitions().opened(id) else {
             return self.fetcher.borrow_mut().remove(id);
         };
         if partition.log().end() < delivery.answer.aged {
-            self.shard.0.producers.request();
+            self.shard.partitions().producers.request();
         }
         let accepted = partition.accept(delivery).await;
         let now = self.shard.env().now();

@@ -214,12 +214,12 @@ pub fn validate<E: NetEnv>(
         if known.is_some_and(|known| known > fetch.broker_epoch) {
             return Err(FetchFault::NotReplica);
         }
-        let partition = shard.0.partitions.opened(fetch.part.id).ok_or(FetchFault::NotLeader)?;
+        let partition = shard.partitions().opened(fetch.part.id).ok_or(FetchFault::NotLeader)?;
         partition.on_replica_fetch(fetch)
     };
     let mut verdicts = Vec::with_capacity(fetches.len());
     for round in fetches.chunks(ROUND_ITEMS_MAX) {
-        shard.0.partitions.prefetch(round.iter().map(|fetch| (fetch.part.id, 0)));
+        shard.partitions().prefetch(round.iter().map(|fetch| (fetch.part.id, 0)));
         verdicts.extend(round.iter().map(validate));
     }
     verdicts
@@ -250,7 +250,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
             let parts = self.compose(shard, seq).await;
             let superseded = self.session.stream.borrow().is_superseded(seq);
             let now = shard.env().now();
-            let stopping = shard.0.phase.stopping.value() > 0;
+            let stopping = shard.phase.stopping.value() > 0;
             if !parts.is_empty() || superseded || now >= self.until || stopping {
                 if parts.iter().any(|part| !part.pieces.is_empty()) {
                     self.session.watermarks_due_at.set(now.after(WATERMARK_LINGER));

@@ -58,7 +58,7 @@ pub(super) async fn read_all<E: NetEnv>(
     reads: Vec<Read>,
 ) -> Vec<Found> {
     let mut found = match reads.iter().all(|read| shard.owns(read.id)) {
-        true => read_cached(shard, ready_set.watcher_on(shard.0.index), limits, reads).await,
+        true => read_cached(shard, ready_set.watcher_on(shard.index), limits, reads).await,
         false => Box::pin(read_caches(shard, ready_set, limits, reads)).await,
     };
     if found.iter().any(|(_, one)| one.is_none()) {
@@ -77,7 +77,7 @@ async fn read_caches<E: NetEnv>(
     let mut shares = BTreeMap::<usize, Vec<Read>>::new();
     reads.iter().for_each(|read| shares.entry(shard.owner(read.id)).or_default().push(*read));
     let limits = Limits { bytes_max: limits.bytes_max / shares.len(), ..limits };
-    let own = shares.remove(&shard.0.index).unwrap_or_default();
+    let own = shares.remove(&shard.index).unwrap_or_default();
     let calls = Vec::from_iter(shares.into_iter().map(|(owner, share)| {
         let watcher = ready_set.watcher_on(owner).clone();
         (
@@ -85,8 +85,8 @@ async fn read_caches<E: NetEnv>(
             shard.call(owner, async move |shard| read_cached(shard, &watcher, limits, share).await),
         )
     }));
-    let own = read_cached(shard, ready_set.watcher_on(shard.0.index), limits, own).await;
-    let mut answers = BTreeMap::from([(shard.0.index, own.into_iter())]);
+    let own = read_cached(shard, ready_set.watcher_on(shard.index), limits, own).await;
+    let mut answers = BTreeMap::from([(shard.index, own.into_iter())]);
     for (owner, call) in calls {
         answers.insert(owner, call.answer().await.into_iter());
     }
@@ -102,7 +102,7 @@ async fn read_cached<E: NetEnv>(
     let (watches, mut left, mut all) =
         (watcher.on(shard), limits.bytes_max, Vec::with_capacity(reads.len()));
     for round in reads.chunks(ROUND_ITEMS_MAX) {
-        shard.0.partitions.prefetch(round.iter().map(|read| (read.id, 0)));
+        shard.partitions().prefetch(round.iter().map(|read| (read.id, 0)));
         for read in round {
             let found = begin(shard, limits.replica, read).map(|(partition, allowed)| {
                 let (log, mut pieces, mut next) = (partition.log(), Pieces::new(), read.from);
@@ -173,7 +173,7 @@ async fn read_anywhere<E: NetEnv>(
             let chunk =
                 partition.replica_read(replica, read.leader_epoch, from, bytes_max, true).await;
             if chunk.is_err() && partition.is_damaged() {
-                shard.0.partitions.renew_soon(shard, read.id);
+                shard.partitions().renew_soon(read.id);
             }
             chunk.map(|it| (it.slices.into_iter().map(Piece::Memory).collect(), it.next))?
         }

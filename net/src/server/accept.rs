@@ -55,7 +55,7 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>, listener: E::Listener, name:
     let spare = options.sizing.connections_max / 32 / options.sizing.shards;
     let backlog = Backlog::new(spare.clamp(2, WAITING_MAX)).into();
     let acceptor = Acceptor { shard, name, role, backlog, queued: Watch::new(0) };
-    let stopping = async { _ = acceptor.shard.0.phase.stopping.reach(1).await };
+    let stopping = async { _ = acceptor.shard.phase.stopping.reach(1).await };
     future::or(stopping, future::or(acceptor.serve_backlog(), acceptor.accept(&listener))).await;
 }
 
@@ -156,7 +156,7 @@ impl<E: NetEnv> Acceptor<E> {
 
     fn begin(&self, (stream, delay): Accepted<E>, counted: Counted) {
         let (shard, options, peer) = (self.shard.clone(), self.shard.options(), stream.peer());
-        let Some(pass) = shard.0.phase.gate.enter() else { return };
+        let Some(pass) = shard.phase.gate.enter() else { return };
         let authentication = Authentication::new(&options.security, &self.name, self.role, peer);
         let arrival =
             Arrival { authentication, counted: Some(counted), tls: None, unhandled: None };

@@ -48,7 +48,7 @@ impl Affinity {
             self.rest -= 1;
             return None;
         }
-        self.counts.resize(shard.0.count, 0);
+        self.counts.resize(shard.count, 0);
         let image = shard.image();
         let mut count = |name: &str, id, index| {
             if let Some(topic) = topic_of(&image, name, id) {
@@ -104,11 +104,10 @@ impl<E: NetEnv> Connection<E> {
     /// The shard that should serve this request and the following ones, if that is another one.
     pub(super) fn better_shard(&self, affinity: &mut Affinity, frame: &[u8]) -> Option<usize> {
         let shard = &self.shard;
-        if shard.0.count == 1 || self.follower.borrow().is_some() || frame.len() > CARRIED_BYTES_MAX
-        {
+        if shard.count == 1 || self.follower.borrow().is_some() || frame.len() > CARRIED_BYTES_MAX {
             return None;
         }
-        affinity.on_request(shard, frame).filter(|&to| to != shard.0.index)
+        affinity.on_request(shard, frame).filter(|&to| to != shard.index)
     }
 
     /// Waits until all started requests are answered, and duplicates the socket for shard `to`. `None`: the
@@ -116,7 +115,7 @@ impl<E: NetEnv> Connection<E> {
     pub(super) async fn detach_for(&self, to: usize) -> Option<<E::Stream as Stream>::Detached> {
         let has_room = |shard: &Shard<E>| {
             shard.0.budget.left() > shard.0.budget.bytes_max() / 2
-                && shard.0.phase.stopping.value() == 0
+                && shard.phase.stopping.value() == 0
         };
         self.answered.reach(self.started.value()).await.ok()?;
         let has_refusals = !self.refusals.borrow().is_empty();
@@ -147,10 +146,10 @@ fn take_over<E: NetEnv>(
     detached: <E::Stream as Stream>::Detached,
     arrival: Arrival,
 ) {
-    let Some(pass) = shard.0.phase.gate.enter() else { return };
+    let Some(pass) = shard.phase.gate.enter() else { return };
     match shard.env().attach(detached) {
         Ok(stream) => {
-            tracing::debug!(peer = %stream.peer(), shard = shard.0.index, "a connection has moved");
+            tracing::debug!(peer = %stream.peer(), shard = shard.index, "a connection has moved");
             let serving = serve(shard.clone(), stream, arrival, pass);
             shard.env().spawn(Queue::Request, serving);
         }

@@ -206,10 +206,10 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
     loop {
         let next = shard.env().now().after(EVERY);
         let stopping = async {
-            let _ = shard.0.phase.stopping.reach(1).await;
+            let _ = shard.phase.stopping.reach(1).await;
         };
         future::or(stopping, shard.env().sleep_until(next)).await;
-        if shard.0.phase.stopping.value() > 0 {
+        if shard.phase.stopping.value() > 0 {
             return;
         }
         let all = connections.all();
@@ -221,7 +221,7 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
             close_stalled(&shard, &all);
         }
         shard.metrics().has(all.len(), budget.held());
-        if shard.0.index == 0 {
+        if shard.index == 0 {
             let (metrics, clients) = (&shard.options().metrics, &shard.options().pools.clients);
             metrics.limits.set_usage(Limit::Connections, clients.held(), clients.capacity());
         }

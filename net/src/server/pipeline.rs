@@ -281,7 +281,7 @@ impl<E: NetEnv> Connection<E> {
             self.answered.reach(self.started.value()).await.map_err(|_| End::Closed)?;
         }
         let until = env.now().after(quotas.delay(&options.usage, env.now()));
-        while env.now() < until && current() == quotas && self.shard.0.phase.stopping.value() == 0 {
+        while env.now() < until && current() == quotas && self.shard.phase.stopping.value() == 0 {
             if self.is_ended.get()
                 || self.left.value() > 0 && until.since(env.now()) > ORPHAN_DELAY_MAX
             {
@@ -476,7 +476,7 @@ impl<E: NetEnv> Connection<E> {
     /// Waits for a permit. A request that its client has given up must not run later: the client
     /// may have sent a newer change elsewhere.
     async fn enter(&self, client: &Client, work: Work) -> Result<Place, End> {
-        let entered = self.shard.0.queues.enter(client.tenant(), work);
+        let entered = self.shard.queues.enter(client.tenant(), work);
         unless_left(&self.left, entered).await.ok_or(End::Closed)
     }
 
@@ -498,7 +498,7 @@ impl<E: NetEnv> Connection<E> {
             drop(place);
             env.sleep_until(env.now().after(delay.min(THROTTLE_STEP))).await;
             self.check_session(expires_at)?;
-            if self.left.value() > 0 || shard.0.phase.stopping.value() > 0 {
+            if self.left.value() > 0 || shard.phase.stopping.value() > 0 {
                 return Err(End::Closed);
             }
         }

@@ -64,7 +64,7 @@ pub(super) async fn read<E: NetEnv>(
         isolation,
     };
     let until = shard.env().now().after(read::OVERSIZED_WAIT_MAX);
-    let part = read::read_granted(shard, reader, &spec, bytes_max, Some(until)).await;
+    let part = read::read_granted(shard.partitions(), reader, &spec, bytes_max, Some(until)).await;
     let found = part.read.map_err(|fault| errors::of_fetch(&fault))?;
     Read::index(found).map_err(|error| {
         tracing::error!(%id, %error, "a partition could not be read for a share group");

@@ -22,7 +22,8 @@ use replication::{Acks, Isolation};
 
 use super::batches;
 use super::partition::{self, SharePartition};
-use crate::broker::deadline::{self, in_time};
+use crate::broker::deadline::in_time;
+use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::read::Reader;
 use crate::broker::shard::Shard;
@@ -113,8 +114,7 @@ async fn write<E: NetEnv>(
         false => Vec::new(),
     };
     let build = move || letters.build(&originals);
-    let (batch, count, end) =
-        shard.0.stores.shared(0).aside(shard.env(), Aside::Long, build).await?;
+    let (batch, count, end) = shard.stores.shared(0).aside(shard.env(), Aside::Long, build).await?;
     let code = if leader == shard.options().me {
         append(shard, to, batch).await
     } else {
@@ -173,7 +173,7 @@ async fn destination<E: NetEnv>(shard: &Shard<E>, name: &str) -> Result<Arc<Topi
         }];
         let create = controller::Request::CreateTopics { topics, validate_only: false, by: None };
         if let Ok(controller::Reply::CreatedTopics(created)) =
-            deadline::decide(shard, create, WRITE_MAX.as_millis() as i32).await
+            ask_controller(shard, create, WRITE_MAX.as_millis() as i32).await
             && let Some((_, Err(refusal))) = created.first()
             && refusal.why != Why::TopicExists
         {

@@ -87,7 +87,7 @@ pub(crate) async fn fetch<E: NetEnv>(
         }
     }
     loop {
-        let is_last = shard.env().now() >= until || shard.0.phase.stopping.value() > 0;
+        let is_last = shard.env().now() >= until || shard.phase.stopping.value() > 0;
         wish.bytes_min = if is_last { 0 } else { wish.bytes_min };
         let mut fetched = Vec::new();
         for (owner, partitions) in &mut by_shard {
@@ -95,7 +95,7 @@ pub(crate) async fn fetch<E: NetEnv>(
                 continue;
             }
             let some;
-            (wish, some) = if *owner == shard.0.index {
+            (wish, some) = if *owner == shard.index {
                 acquire_here(shard, wish, partitions).await
             } else {
                 let partitions = partitions.clone();
@@ -246,7 +246,7 @@ async fn wait_anywhere<E: NetEnv>(
     by_shard: &[(usize, Vec<Wanted>)],
 ) {
     let waits = by_shard.iter().map(|(owner, partitions)| {
-        if *owner == shard.0.index {
+        if *owner == shard.index {
             return wait_here(shard, wish, partitions).boxed_local();
         }
         let (wish, partitions) = (wish.clone(), partitions.clone());
@@ -254,7 +254,7 @@ async fn wait_anywhere<E: NetEnv>(
         let parked: BoxedLocal<()> = shard.park(*owner, there).answer().boxed_local();
         parked
     });
-    let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
+    let stopping = async { _ = shard.phase.stopping.reach(1).await };
     future::or(first_of(waits.collect()), stopping).await;
 }
 

@@ -58,13 +58,12 @@ pub(super) struct Group<E: NetEnv> {
 impl<E: NetEnv> Group<E> {
     fn new(shard: &Shard<E>, name: Arc<str>) -> Group<E> {
         let settings =
-            (shard.0.metadata.image_offset.value(), Rc::new(super::settings(shard, &name)));
+            (shard.metadata.image_offset.value(), Rc::new(super::settings(shard, &name)));
         Group { name, saves: SaveQueue::default(), settings: settings.into() }
     }
 
     pub fn settings(&self, shard: &Shard<E>) -> Rc<Settings> {
-        let (mut cached, image) =
-            (self.settings.borrow_mut(), shard.0.metadata.image_offset.value());
+        let (mut cached, image) = (self.settings.borrow_mut(), shard.metadata.image_offset.value());
         if cached.0 != image {
             *cached = (image, Rc::new(super::settings(shard, &self.name)));
         }
@@ -132,7 +131,7 @@ pub(super) async fn led<E: NetEnv>(
     shard: &Shard<E>,
     id: TopicPartition,
 ) -> Result<Partition<E>, ErrorCode> {
-    let partition = shard.0.partitions.get(shard, id).await;
+    let partition = shard.partitions().get(id).await;
     let partition = partition.map_err(|error| errors::of_unavailable(&error))?;
     partition.is_leader().then_some(partition).ok_or(ErrorCode::NotLeaderOrFollower)
 }
@@ -230,9 +229,9 @@ impl<E: NetEnv> SharePartition<E> {
 
     /// Sleeps, but not beyond its own end or the shard's. Returns whether it may go on.
     pub async fn sleep_until(&self, shard: &Shard<E>, until: Instant) -> bool {
-        let ends = [(self.changes.clone(), u64::MAX), (shard.0.phase.stopping.clone(), 1)];
+        let ends = [(self.changes.clone(), u64::MAX), (shard.phase.stopping.clone(), 1)];
         future::or(wait::any(&ends), shard.env().sleep_until(until)).await;
-        self.is_live() && shard.0.phase.stopping.value() == 0
+        self.is_live() && shard.phase.stopping.value() == 0
     }
 
     /// Where a group without stored state starts.
@@ -323,7 +322,7 @@ async fn keep_time<E: NetEnv>(shard: Shard<E>, share: Rc<SharePartition<E>>) {
         });
     }
     // A stopping shard still answers its requests, and confirms their acknowledgements.
-    if shard.0.phase.stopping.value() > 0 {
+    if shard.phase.stopping.value() > 0 {
         return;
     }
     share.end();

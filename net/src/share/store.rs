@@ -98,7 +98,7 @@ async fn save_all<E: NetEnv>(shard: Shard<E>, group: Rc<Group<E>>) {
         let sequence =
             |(_, step): &(_, Step)| if let Step::Save(it) = step { it.sequence } else { 0 };
         let sequences: Vec<u64> = steps.iter().map(sequence).collect();
-        let images = shard.0.metadata.image_offset.value();
+        let images = shard.metadata.image_offset.value();
         match store(&shard, &group.name, steps).await {
             Ok(results) if results.len() == shares.len() => {
                 pause = PAUSES[0];
@@ -106,11 +106,11 @@ async fn save_all<E: NetEnv>(shard: Shard<E>, group: Rc<Group<E>>) {
                     on_result(&shard, share, sequence, result);
                 }
             }
-            _ if shard.0.phase.stopping.value() > 0 => shares.iter().for_each(|share| share.end()),
+            _ if shard.phase.stopping.value() > 0 => shares.iter().for_each(|share| share.end()),
             failed => {
                 tracing::debug!(group = %group.name, error = ?failed.err(), "share partitions were not saved");
                 shares.iter().for_each(|share| SaveQueue::push(&shard, share));
-                let changed = async { _ = shard.0.metadata.image_offset.reach(images + 1).await };
+                let changed = async { _ = shard.metadata.image_offset.reach(images + 1).await };
                 future::or(env.sleep_until(env.now().after(pause)), changed).await;
                 pause = (2 * pause).min(PAUSES[1]);
             }
@@ -149,7 +149,7 @@ async fn store<E: NetEnv>(shard: &Shard<E>, group: &str, steps: Steps) -> Stored
         leader => {
             // A coordinator that has stalled must not delay the request to its successor.
             let replaced = async {
-                let images = &shard.0.metadata.image_offset;
+                let images = &shard.metadata.image_offset;
                 while hosted::groups::locate(shard, group) == Some(location)
                     && images.reach(images.value() + 1).await.is_ok()
                 {}

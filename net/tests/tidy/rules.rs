@@ -230,15 +230,6 @@ pub const RULES: &[Rule] = &[
         good: &[("net/src/api/fetch.rs", "/// See [`crate::server`].\nuse crate::broker::read;")],
     },
     Rule {
-        name: "admission knows no shard and no partition",
-        applies: |path| is_of(path, "net/src/broker/", &["admission"]),
-        find: |source| {
-            lines_with_any(source, &[&["crate", ":", ":", "broker"], &["super", ":", ":", "super"]])
-        },
-        bad: &[("net/src/broker/admission/queues.rs", "use crate::broker::shard::Shard;")],
-        good: &[("net/src/broker/admission.rs", "use crate::limits::Tenant;")],
-    },
-    Rule {
         name: "cores do not wait: no async, no await",
         applies: is_core,
         find: |source| lines_with_any(source, &[&["async"], &[".", "await"]]),

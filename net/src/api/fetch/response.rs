@@ -30,7 +30,7 @@ pub(super) fn encode<E: NetEnv>(
     view: &View<E>,
     mut reads: Vec<SlotRead>,
 ) -> Outgoing {
-    let image = shard.0.metadata.image.borrow();
+    let image = shard.metadata.image.borrow();
     let (mut sessions, mut leaders) =
         (shard.0.sessions.borrow_mut(), Leaders::new(&image, listener));
     let count = |read: &SlotRead| read.part.read.as_ref().map_or(0, |found| found.pieces.len());
@@ -49,7 +49,7 @@ pub(super) fn encode<E: NetEnv>(
         let has_news =
             found.is_none_or(|it| it.bytes > 0 || it.diverging.is_some() || it.preferred.is_some());
         if let Some((found, id)) = found.filter(|it| it.bytes > 0).zip(view.id_of(slot)) {
-            shard.0.traffic.borrow_mut().entry(id.topic).or_default().bytes_out +=
+            shard.partitions().traffic.borrow_mut().entry(id.topic).or_default().bytes_out +=
                 found.bytes as u64;
         }
         let mut partition = response_of(slot, read, view.terms.isolation, &mut pieces);

@@ -29,7 +29,7 @@ impl Round {
     /// Reads from the caches, with one call to each other shard that owns a partition.
     pub async fn read_cached<E: NetEnv>(&mut self, shard: &Shard<E>, ready_set: &ReadySet<E>) {
         let mut shares: BTreeMap<usize, Vec<SlotRead>> = BTreeMap::new();
-        if shard.0.count > 1 {
+        if shard.count > 1 {
             for read in self.reads.extract_if(.., |it| !shard.owns(it.spec.id)) {
                 shares.entry(shard.owner(read.spec.id)).or_default().push(read);
             }
@@ -40,13 +40,13 @@ impl Round {
         for (owner, mut share) in shares {
             let watcher = ready_set.watcher_on(owner).clone();
             calls.push(shard.call(owner, async move |shard| {
-                read::read_cached(shard, &watcher, &mut share, bytes_max).await;
+                watcher.read_cached(shard, &mut share, bytes_max).await;
                 share
             }));
         }
         if !self.reads.is_empty() {
-            let watcher = ready_set.watcher_on(shard.0.index);
-            read::read_cached(shard, watcher, &mut self.reads, bytes_max).await;
+            let watcher = ready_set.watcher_on(shard.index);
+            watcher.read_cached(shard, &mut self.reads, bytes_max).await;
         }
         if !calls.is_empty() {
             for call in calls {
@@ -67,7 +67,10 @@ impl Round {
         let read = async |shard: &Shard<E>, all: Vec<Granted>| {
             let mut parts = Vec::with_capacity(all.len());
             for (spec, bytes_max, first_until, reader) in all {
-                parts.push(read::read_granted(shard, &reader, &spec, bytes_max, first_until).await);
+                parts.push(
+                    read::read_granted(shard.partitions(), &reader, &spec, bytes_max, first_until)
+                        .await,
+                );
             }
             parts
         };
@@ -114,7 +117,7 @@ pub(super) fn relayed<E: NetEnv>(
         reads.dedup_by_key(|read| read.slot);
         let room = room.min(bytes_max);
         let mut held = reader.account.hold(room);
-        read::read_cached(shard, watcher, &mut reads, room).await;
+        watcher.read_cached(shard, &mut reads, room).await;
         held.resize(reads.iter().map(|read| read.part.bytes()).sum());
         (ready, Some(Round { reads, room, held }))
     }

@@ -162,7 +162,7 @@ impl<E: NetEnv> View<E> {
             ready_set: ReadySet::new(shard),
             slots: Arc::new(Slots { all: Vec::new(), generation: 1, isolation: terms.isolation }),
             terms,
-            image: shard.0.metadata.image.borrow().offset(),
+            image: shard.metadata.image.borrow().offset(),
             expires_at: shard.env().now().after(RESCAN_EVERY),
             session: None,
             topics: Vec::new(),
@@ -181,7 +181,7 @@ impl<E: NetEnv> View<E> {
     /// Whether its reads still count. A new image may change leaders and rights.
     pub fn is_current(&self, now: Instant) -> bool {
         now < self.expires_at
-            && self.image == self.shard.0.metadata.image.borrow().offset()
+            && self.image == self.shard.metadata.image.borrow().offset()
             && self.slots.all.len() <= 2 * self.wanted + UNWANTED_MIN
     }
 

@@ -3,13 +3,11 @@
 //!
 //! This usually takes one turn of the shard. A batch that takes longer, because it inflates to many
 //! bytes or needs recompression, is validated on another thread. Later batches of the same
-//! connection wait behind it, which keeps their order. Other connections do not wait ([`Lines`]).
+//! connection wait behind it, which keeps their order. Other connections do not wait.
 //! If the broker closes the connection meanwhile, it drops that batch and all later ones.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, Range};
-use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,7 +16,6 @@ use engine::batch::{
     BatchError, Checked, Codec, Compression, Header, IN_TURN_BYTES_MAX, OwnedBatch, Rules,
     check_within,
 };
-use engine::env::Queue;
 use engine::ids::TopicPartition;
 use engine::log::{AppendError, Aside};
 use engine::prefetch::ROUND_ITEMS_MAX;
@@ -28,12 +25,11 @@ use replication::partition::{Guard, Refused};
 use replication::{Acks, Partition, Ticket};
 use smallvec::SmallVec;
 
-use crate::broker::calls::Reply;
+use crate::broker::context::ShardContext;
 use crate::broker::deadline::in_time;
-use crate::broker::partitions::Unavailable;
+use crate::broker::partitions::{Partitions, Unavailable};
 use crate::broker::producers;
 use crate::broker::queues::Work;
-use crate::broker::shard::Shard;
 use crate::broker::usage::Meter;
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};
@@ -54,9 +50,6 @@ const RECOMPRESSED_IN_TURN_BYTES_MAX: u64 = 16 << 10;
 /// Most bytes of records to recompress without waiting for larger batches: twice the producers'
 /// default `max.request.size`.
 const RECOMPRESSED_SOON_BYTES_MAX: u64 = 2 << 20;
-
-/// Most batches of one call that are appended while the other calls of its shard wait.
-const IN_LANE_PARTS_MAX: usize = 8;
 
 /// A request offers other tasks a turn after this time, or after so many bytes. Each batch counts for some more.
 const TURN_EVERY: Duration = Duration::from_micros(100);
@@ -162,24 +155,24 @@ pub struct Part {
 
 /// Opens partitions, so that their batches can be appended.
 pub async fn open_all<E: NetEnv>(
-    shard: &Shard<E>,
-    partitions: impl Iterator<Item = TopicPartition>,
+    partitions: &Rc<Partitions<E>>,
+    ids: impl Iterator<Item = TopicPartition>,
 ) {
-    for id in partitions {
-        if !shard.0.partitions.is_open(id) {
+    for id in ids {
+        if !partitions.is_open(id) {
             // The append finds the error again and reports it.
-            let _ = Box::pin(shard.0.partitions.get(shard, id)).await;
+            let _ = Box::pin(partitions.get(id)).await;
         }
     }
 }
 
 /// Batches that are being appended, in request order.
 pub struct Appending {
-    call: ProduceCall,
+    pub(crate) call: ProduceCall,
     /// How many bytes the rest of them may inflate to.
     inflatable: u64,
     /// Results of the batches handled so far.
-    appended: Tickets,
+    pub(crate) appended: Tickets,
     /// Why the next one cannot be appended in this turn.
     blocked: Option<Wait>,
 }
@@ -219,14 +212,14 @@ pub struct Appended(pub(crate) Tickets);
 
 impl Appending {
     /// None of them is appended yet.
-    pub fn new<E: NetEnv>(shard: &Shard<E>, call: ProduceCall) -> Appending {
-        let inflatable = shard.options().limits.decompressed_bytes_max
+    pub fn new<E: NetEnv>(cx: &ShardContext<E>, call: ProduceCall) -> Appending {
+        let inflatable = cx.options().limits.decompressed_bytes_max
             + call.frame.len() as u64 * INFLATED_PER_BYTE_MAX;
         let appended = Tickets::with_capacity(call.parts.len());
         Appending { call, inflatable, appended, blocked: None }
     }
 
-    fn push<E: NetEnv>(&mut self, shard: &Shard<E>, done: Result<Ticket, Failure>) {
+    fn push<E: NetEnv>(&mut self, cx: &ShardContext<E>, done: Result<Ticket, Failure>) {
         self.appended.push(done.map_err(|failure| match failure {
             Failure::Batch(BatchError::Records { count, mut named }) => {
                 named.shrink_to_fit();
@@ -234,7 +227,7 @@ impl Appending {
                 Failure::Records(BatchError::Records { count, named }, held.into())
             }
             Failure::Batch(BatchError::Bomb { .. }) => {
-                shard.hit(Limit::DecompressedBatch, self.call.tenant);
+                cx.hit(Limit::DecompressedBatch, self.call.tenant);
                 Failure::Request(ErrorCode::MessageTooLarge, TOO_INFLATED)
             }
             failure => failure,
@@ -242,26 +235,26 @@ impl Appending {
     }
 
     /// Appends batches up to the first that has to wait. Returns whether all are done.
-    async fn begin<E: NetEnv>(&mut self, shard: &Shard<E>) -> bool {
-        let (mut loaded, mut worked, mut clocks) = (0, 0, Clocks::read(shard.env()));
+    pub(crate) async fn begin<E: NetEnv>(&mut self, partitions: &Rc<Partitions<E>>) -> bool {
+        let (mut loaded, mut worked, mut clocks) = (0, 0, Clocks::read(partitions.cx.env()));
         let mut turned = clocks.now;
         while let rest @ [part, ..] = &self.call.parts[self.appended.len()..] {
             if self.appended.len() >= loaded {
-                shard.0.partitions.prefetch(rest.iter().map(|it| (it.id, it.range.len())));
+                partitions.prefetch(rest.iter().map(|it| (it.id, it.range.len())));
                 loaded = self.appended.len() + ROUND_ITEMS_MAX;
             }
             let is_last = rest.len() == 1;
             worked += part.range.len() + BATCH_WEIGHT_BYTES;
-            match try_append(shard, &self.call, part, &mut self.inflatable, &mut clocks) {
-                Ok(done) => self.push(shard, done),
+            match try_append(partitions, &self.call, part, &mut self.inflatable, &mut clocks) {
+                Ok(done) => self.push(&partitions.cx, done),
                 Err(reason) => {
                     self.blocked = Some(reason);
                     return false;
                 }
             }
             if !is_last && (worked >= TURN_BYTES || clocks.now.since(turned) >= TURN_EVERY) {
-                shard.env().turn().await;
-                (worked, clocks) = (0, Clocks::read(shard.env()));
+                partitions.cx.env().turn().await;
+                (worked, clocks) = (0, Clocks::read(partitions.cx.env()));
                 turned = clocks.now;
             }
         }
@@ -269,15 +262,18 @@ impl Appending {
     }
 
     /// Appends all that are left.
-    pub async fn finish<E: NetEnv>(mut self, shard: &Shard<E>) -> Appended {
+    pub async fn finish<E: NetEnv>(mut self, partitions: &Rc<Partitions<E>>) -> Appended {
         let mut until = None;
-        while self.blocked.is_some() || !self.begin(shard).await {
+        while self.blocked.is_some() || !self.begin(partitions).await {
             let reason = self.blocked.take().expect("`begin` stops only with a reason");
             let part = &self.call.parts[self.appended.len()];
-            let until = *until.get_or_insert_with(|| shard.env().now().after(AHEAD_WAIT_MAX));
-            let done = append_after(reason, shard, &self.call, part, &mut self.inflatable, until);
-            let done = Box::pin(future::or(dropped(shard.env(), &self.call.account), done)).await;
-            self.push(shard, done);
+            let until =
+                *until.get_or_insert_with(|| partitions.cx.env().now().after(AHEAD_WAIT_MAX));
+            let done =
+                append_after(reason, partitions, &self.call, part, &mut self.inflatable, until);
+            let done =
+                Box::pin(future::or(dropped(partitions.cx.env(), &self.call.account), done)).await;
+            self.push(&partitions.cx, done);
         }
         debug_assert_eq!(self.appended.len(), self.call.parts.len());
         Appended(self.appended)
@@ -329,7 +325,7 @@ struct Target<E: NetEnv> {
 }
 
 fn target<E: NetEnv>(
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     call: &ProduceCall,
     part: &Part,
     wall: Timestamp,
@@ -337,9 +333,9 @@ fn target<E: NetEnv>(
     if call.account.has_dropped.load(Ordering::Relaxed) {
         return Err(CLOSED);
     }
-    let partition = match shard.0.partitions.opened(part.id) {
+    let partition = match partitions.opened(part.id) {
         Some(partition) => partition,
-        None => return Err(shard.0.partitions.why_not(shard, part.id).into()),
+        None => return Err(partitions.why_not(part.id).into()),
     };
     let header = Header::peek(&call.frame[part.range.clone()]).ok();
     // Before the batch costs anything.
@@ -351,8 +347,8 @@ fn target<E: NetEnv>(
         return Err(Failure::Request(ErrorCode::UnsupportedCompressionType, NO_ZSTD));
     }
     let config = partition.log().config();
-    let mut rules = config.rules(&shard.options().limits, wall);
-    if !shard.knows_time() {
+    let mut rules = config.rules(&partitions.cx.options().limits, wall);
+    if !partitions.cx.knows_time() {
         // The clock of this machine may be the one that is wrong.
         (rules.timestamps.before_max_ms, rules.timestamps.after_max_ms) = (u64::MAX, u64::MAX);
     }
@@ -362,13 +358,13 @@ fn target<E: NetEnv>(
 
 /// Validates and appends a batch in this turn, or returns why it has to wait.
 fn try_append<E: NetEnv>(
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     call: &ProduceCall,
     part: &Part,
     inflatable: &mut u64,
     clocks: &mut Clocks,
 ) -> Result<Result<Ticket, Failure>, Wait> {
-    let target = match target(shard, call, part, clocks.wall) {
+    let target = match target(partitions, call, part, clocks.wall) {
         Ok(target) => target,
         Err(failure) => return Ok(Err(failure)),
     };
@@ -377,13 +373,15 @@ fn try_append<E: NetEnv>(
     }
     match Wait::next(&target.partition, None) {
         Some(reason) => Err(reason),
-        None => in_turn(shard, call, part, target, inflatable, &mut clocks.now).ok_or(Wait::Thread),
+        None => {
+            in_turn(partitions, call, part, target, inflatable, &mut clocks.now).ok_or(Wait::Thread)
+        }
     }
 }
 
 /// Validates and appends a batch; `None` if that turns out to take longer than a turn.
 fn in_turn<E: NetEnv>(
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     call: &ProduceCall,
     part: &Part,
     Target { partition, rules, how }: Target<E>,
@@ -410,26 +408,27 @@ fn in_turn<E: NetEnv>(
         None => Ok(checked),
     });
     let stored = stored.map_err(Failure::from);
-    let checked = shard.took(ProduceRequest::KEY, Stage::Check, *now);
-    let ticket = stored.and_then(|stored| append(shard, &partition, &stored, call, part.guard));
-    *now = shard.took(ProduceRequest::KEY, Stage::Write, checked);
+    let checked = partitions.cx.took(ProduceRequest::KEY, Stage::Check, *now);
+    let ticket =
+        stored.and_then(|stored| append(partitions, &partition, &stored, call, part.guard));
+    *now = partitions.cx.took(ProduceRequest::KEY, Stage::Write, checked);
     Some(ticket)
 }
 
 /// Appends a batch that had a `reason` to wait, however long that takes. It waits for followers at most `until` then.
 async fn append_after<E: NetEnv>(
     reason: Wait,
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     call: &ProduceCall,
     part: &Part,
     inflatable: &mut u64,
     until: Instant,
 ) -> Result<Ticket, Failure> {
-    let target = || target(shard, call, part, shard.env().wall());
+    let target = || target(partitions, call, part, partitions.cx.env().wall());
     if reason != Wait::Thread {
-        wait_for_room(shard, call.tenant, &target()?.partition, until).await;
+        wait_for_room(&partitions.cx, call.tenant, &target()?.partition, until).await;
         if let Some(done) =
-            in_turn(shard, call, part, target()?, inflatable, &mut shard.env().now())
+            in_turn(partitions, call, part, target()?, inflatable, &mut partitions.cx.env().now())
         {
             return done;
         }
@@ -442,7 +441,7 @@ async fn append_after<E: NetEnv>(
             if scan == Aside::Look { Aside::LOOK_BYTES_MAX.min(*inflatable) } else { *inflatable };
         let (sent, mut left) = (sent(), most);
         let look = move || (OwnedBatch::check(sent, &rules, &mut left), most - left);
-        match aside(shard, scan, look).await {
+        match aside(&partitions.cx, scan, look).await {
             (Err(BatchError::Bomb { .. }), _) if most < *inflatable => scan = Aside::Long,
             looked => break looked,
         }
@@ -455,29 +454,29 @@ async fn append_after<E: NetEnv>(
         let is_long = bytes > RECOMPRESSED_SOON_BYTES_MAX;
         let kind = if is_long { Aside::Long } else { Aside::Pack };
         // The copy may be much longer than the request, and no budget counts it. So few copies wait.
-        wait_for_followers(shard.env(), &partition, until).await;
-        _copy = Some(shard.0.queues.enter(call.tenant, Work::Copy(kind)).await);
-        kept = aside(shard, kind, move || kept.recompress(how, &rules)).await?;
+        wait_for_followers(partitions.cx.env(), &partition, until).await;
+        _copy = Some(partitions.cx.queues.enter(call.tenant, Work::Copy(kind)).await);
+        kept = aside(&partitions.cx, kind, move || kept.recompress(how, &rules)).await?;
     }
-    wait_for_room(shard, call.tenant, &partition, until).await;
-    append(shard, &partition, &kept.batch(), call, part.guard)
+    wait_for_room(&partitions.cx, call.tenant, &partition, until).await;
+    append(partitions, &partition, &kept.batch(), call, part.guard)
 }
 
 /// Waits until the partition may keep a file open, behind few other claims.
 pub(crate) async fn claim_file<E: NetEnv>(
-    shard: &Shard<E>,
+    cx: &ShardContext<E>,
     tenant: Tenant,
     partition: &Partition<E>,
 ) {
     if !partition.log().may_keep_file() {
-        let _place = shard.0.queues.enter(tenant, Work::Claim).await;
+        let _place = cx.queues.enter(tenant, Work::Claim).await;
         partition.log().claim_file().await;
     }
 }
 
 /// Waits until the partition can take one batch. The caller must append it in the same turn.
 async fn wait_for_room<E: NetEnv>(
-    shard: &Shard<E>,
+    cx: &ShardContext<E>,
     tenant: Tenant,
     partition: &Partition<E>,
     until: Instant,
@@ -486,17 +485,17 @@ async fn wait_for_room<E: NetEnv>(
     while let Some(reason) = Wait::next(partition, waited) {
         match reason {
             Wait::Followers => {
-                shard.hit(Limit::Uncommitted, tenant);
-                wait_for_followers(shard.env(), partition, until).await;
+                cx.hit(Limit::Uncommitted, tenant);
+                wait_for_followers(cx.env(), partition, until).await;
             }
             Wait::Journal => {
-                let dir = shard.0.stores.place(partition.log().identity()).unwrap_or(0);
-                let _place = shard.0.queues.enter(tenant, Work::Journal(dir)).await;
+                let dir = cx.stores.place(partition.log().identity()).unwrap_or(0);
+                let _place = cx.queues.enter(tenant, Work::Journal(dir)).await;
                 if let Some(journal) = partition.log().congested_journal() {
                     journal.room().await;
                 }
             }
-            Wait::Descriptor => claim_file(shard, tenant, partition).await,
+            Wait::Descriptor => claim_file(cx, tenant, partition).await,
             Wait::Thread => unreachable!("only a batch's own bytes call for a thread"),
         }
         waited = Some(reason);
@@ -517,11 +516,11 @@ async fn wait_for_followers<E: NetEnv>(env: &E, partition: &Partition<E>, until:
 
 /// Runs work on another thread, in the turn of the calling task's tenant.
 async fn aside<E: NetEnv, T: Send + 'static>(
-    shard: &Shard<E>,
+    cx: &ShardContext<E>,
     kind: Aside,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    shard.0.stores.shared(0).aside(shard.env(), kind, work).await
+    cx.stores.shared(0).aside(cx.env(), kind, work).await
 }
 
 /// A part of a request, on whichever thread.
@@ -536,23 +535,25 @@ impl Deref for Sent {
 }
 
 fn append<E: NetEnv>(
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     partition: &Partition<E>,
     batch: &Checked<'_>,
     call: &ProduceCall,
     guard: Option<Guard>,
 ) -> Result<Ticket, Failure> {
     let acks = call.acks;
-    if batch.producer().is_some_and(|it| !producers::admit(shard, partition, call.tenant, it)) {
+    if batch.producer().is_some_and(|it| !producers::admit(partitions, partition, call.tenant, it))
+    {
         return Err(Failure::Request(ErrorCode::PolicyViolation, TOO_MANY_PRODUCERS));
     }
     let ticket = match guard {
         Some(guard) => partition.append_verified(batch, acks, guard),
         None => partition.append(batch, acks),
     };
-    let ticket = ticket.map_err(|refused| on_refused(shard, partition, call.tenant, refused))?;
+    let ticket =
+        ticket.map_err(|refused| on_refused(partitions, partition, call.tenant, refused))?;
     if !ticket.appended.duplicate {
-        let mut topics = shard.0.traffic.borrow_mut();
+        let mut topics = partitions.traffic.borrow_mut();
         let traffic = topics.entry(partition.log().identity().topic).or_default();
         traffic.records_in += ticket.appended.end.value() - ticket.appended.base.value();
         traffic.bytes_in += batch.bytes().len() as u64;
@@ -562,20 +563,20 @@ fn append<E: NetEnv>(
 
 /// Tells limits from faults of the disk. Older clients take KAFKA_STORAGE_ERROR as fatal.
 fn on_refused<E: NetEnv>(
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     partition: &Partition<E>,
     tenant: Tenant,
     refused: Refused,
 ) -> Failure {
     match refused {
         Refused::Log(AppendError::NoSpace) => {
-            shard.retain_soon();
+            partitions.retain_soon();
             if partition.is_too_far_ahead() {
                 return Failure::Request(ErrorCode::NotEnoughReplicas, TOO_FAR_AHEAD);
             }
         }
         Refused::Log(AppendError::TooManyProducers) => {
-            shard.hit(Limit::PartitionProducers, tenant);
+            partitions.cx.hit(Limit::PartitionProducers, tenant);
             return Failure::Request(ErrorCode::PolicyViolation, TOO_MANY_PRODUCERS_HERE);
         }
         _ => {}
@@ -587,13 +588,13 @@ impl Appended {
     /// Waits for all of them, at most for `timeout`.
     pub async fn done<E: NetEnv>(
         self,
-        shard: &Shard<E>,
+        cx: &ShardContext<E>,
         timeout: Option<Duration>,
     ) -> Vec<Outcome> {
-        let deadline = timeout.map(|timeout| shard.env().now().after(timeout));
+        let deadline = timeout.map(|timeout| cx.env().now().after(timeout));
         let mut outcomes = Vec::with_capacity(self.0.len());
         for ticket in self.0 {
-            outcomes.push(outcome_of(shard, ticket, deadline).await);
+            outcomes.push(outcome_of(cx, ticket, deadline).await);
         }
         outcomes
     }
@@ -601,13 +602,13 @@ impl Appended {
 
 /// Waits until a batch is as durable as its acks ask, or for the deadline.
 pub(crate) async fn outcome_of<E: NetEnv>(
-    shard: &Shard<E>,
+    cx: &ShardContext<E>,
     ticket: Result<Ticket, Failure>,
     deadline: Option<Instant>,
 ) -> Outcome {
     let ticket = ticket?;
     if !ticket.is_done() {
-        in_time(shard, deadline, ticket.done()).await.ok_or(Failure::TimedOut)??;
+        in_time(cx, deadline, ticket.done()).await.ok_or(Failure::TimedOut)??;
     }
     Ok(Done {
         base: ticket.appended.base.to_wire(),
@@ -616,72 +617,14 @@ pub(crate) async fn outcome_of<E: NetEnv>(
     })
 }
 
-type Called<E> = (ProduceCall, Reply<E, Vec<Outcome>>);
-type Line<E> = VecDeque<Called<E>>;
-
-/// Calls from other shards that wait because an earlier batch of the same connection takes longer
-/// than a turn. A connection's line exists for as long as that batch takes.
-pub struct Lines<E: NetEnv>(RefCell<BTreeMap<(usize, u64), Line<E>>>);
-
-impl<E: NetEnv> Default for Lines<E> {
-    fn default() -> Lines<E> {
-        Lines(RefCell::default())
-    }
-}
-
-/// Appends batches that another shard forwarded. Returns when that shard's next call may be served.
-pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<E, Vec<Outcome>>) {
-    let connection = call.connection;
-    if let Some(line) = shard.0.lines.0.borrow_mut().get_mut(&connection) {
-        return line.push_back((call, reply));
-    }
-    let is_cheap = call.parts.len() <= IN_LANE_PARTS_MAX
-        && call.parts.iter().all(|part| is_plain(shard, &call, part));
-    let mut appending = Appending::new(shard, call);
-    if is_cheap && shard.metered(appending.call.time, pin!(appending.begin(shard))).await {
-        return answer(shard, Appended(appending.appended), appending.call.timeout, reply);
-    }
-    shard.0.lines.0.borrow_mut().insert(connection, VecDeque::new());
-    let of = shard.clone();
-    shard.env().spawn(Queue::Request, async move {
-        appending.call.tenant.adopt_task(of.env());
-        let mut next = Some((appending, reply));
-        while let Some((appending, reply)) = next {
-            open_all(&of, appending.call.parts.iter().map(|part| part.id)).await;
-            let timeout = appending.call.timeout;
-            let appended = of.metered(appending.call.time, pin!(appending.finish(&of))).await;
-            answer(&of, appended, timeout, reply);
-            let mut lines = of.0.lines.0.borrow_mut();
-            let called = lines.get_mut(&connection).and_then(VecDeque::pop_front);
-            if called.is_none() {
-                lines.remove(&connection);
-            }
-            next = called.map(|(call, reply)| (Appending::new(&of, call), reply));
-        }
-    });
-}
-
 /// Whether a batch costs no more than its bytes on the wire: its partition is open, and no codec is involved.
 /// Any other is appended by a task of its tenant, which a busy shard can delay.
-fn is_plain<E: NetEnv>(shard: &Shard<E>, call: &ProduceCall, part: &Part) -> bool {
+pub(crate) fn is_plain<E: NetEnv>(
+    partitions: &Rc<Partitions<E>>,
+    call: &ProduceCall,
+    part: &Part,
+) -> bool {
     let header = Header::peek(&call.frame[part.range.clone()]);
     header.is_ok_and(|header| header.attributes().codec() == Some(Codec::None))
-        && shard
-            .0
-            .partitions
-            .opened(part.id)
-            .is_some_and(|it| it.log().config().compression.is_none())
-}
-
-/// Replies when all batches are as durable as requested, or the timeout has expired.
-fn answer<E: NetEnv>(
-    shard: &Shard<E>,
-    appended: Appended,
-    timeout: Option<Duration>,
-    reply: Reply<E, Vec<Outcome>>,
-) {
-    let of = shard.clone();
-    shard.env().spawn(Queue::Request, async move {
-        reply.send(appended.done(&of, timeout).await);
-    });
+        && partitions.opened(part.id).is_some_and(|it| it.log().config().compression.is_none())
 }

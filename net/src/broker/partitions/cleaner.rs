@@ -17,7 +17,8 @@ use engine::log::{Cleaner, CompactError};
 use engine::time::Instant;
 use futures_lite::future;
 
-use crate::broker::shard::Shard;
+use crate::broker::context::ShardContext;
+use crate::broker::partitions::Partitions;
 use crate::env::NetEnv;
 
 /// The least time between two searches for a log to compact.
@@ -71,18 +72,21 @@ impl Debts {
 }
 
 /// Begins the tasks of a shard, one for each lane.
-pub(super) fn begin<E: NetEnv>(shard: &Shard<E>) {
+pub(crate) fn begin<E: NetEnv>(partitions: &Rc<Partitions<E>>) {
     let costly = Rc::default();
     for lane in [Lane::Ordinary, Lane::Costly, Lane::Internal] {
-        shard.env().spawn(Queue::Background, compact(shard.clone(), lane, Rc::clone(&costly)));
+        partitions
+            .cx
+            .env()
+            .spawn(Queue::Background, compact(partitions.clone(), lane, Rc::clone(&costly)));
     }
 }
 
 /// How many shards of the broker may compact in a lane at a time (`log.cleaner.threads`, `log.cleaner.enable`).
-fn concurrency<E: NetEnv>(shard: &Shard<E>, lane: Lane) -> usize {
-    let allowed = shard.options().broker.cleaner.concurrency(&shard.dynamic());
+fn concurrency<E: NetEnv>(cx: &ShardContext<E>, lane: Lane) -> usize {
+    let allowed = cx.options().broker.cleaner.concurrency(&cx.dynamic());
     match lane {
-        Lane::Ordinary => allowed.min(shard.0.count),
+        Lane::Ordinary => allowed.min(cx.count),
         Lane::Costly => allowed.min(1),
         // Their logs would grow until the disk is full.
         Lane::Internal => 1,
@@ -107,22 +111,22 @@ impl Drop for Turn {
 }
 
 /// `log.cleaner.backoff.ms`.
-fn check_interval<E: NetEnv>(shard: &Shard<E>) -> Duration {
-    let options = shard.options();
-    match shard.dynamic().limits.compaction_check_ms {
+fn check_interval<E: NetEnv>(cx: &ShardContext<E>) -> Duration {
+    let options = cx.options();
+    match cx.dynamic().limits.compaction_check_ms {
         millis if millis == options.limits.compaction_check_ms => options.compact_every,
         millis => Duration::from_millis(millis),
     }
 }
 
 /// Waits for that time, as it is from moment to moment. With `more` to do, waits only briefly.
-async fn back_off<E: NetEnv>(shard: &Shard<E>, more: bool) {
-    let (env, changed) = (shard.env(), &shard.0.retention);
+async fn back_off<E: NetEnv>(partitions: &Rc<Partitions<E>>, more: bool) {
+    let (env, changed) = (partitions.cx.env(), &partitions.retention);
     let begun = env.now();
     loop {
-        let every = if more { COMPACT_EVERY_MIN } else { check_interval(shard) };
+        let every = if more { COMPACT_EVERY_MIN } else { check_interval(&partitions.cx) };
         let due = async {
-            let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
+            let stopping = async { _ = partitions.cx.phase.stopping.reach(1).await };
             future::or(stopping, env.sleep_until(begun.after(every.max(COMPACT_EVERY_MIN)))).await;
             false
         };
@@ -135,14 +139,14 @@ async fn back_off<E: NetEnv>(shard: &Shard<E>, more: bool) {
 /// Compacts the logs of a lane that are worth it, one round of one log after the other. `costly` has the
 /// topics of the costly lane, each with the partition whose last round put it there.
 async fn compact<E: NetEnv>(
-    shard: Shard<E>,
+    partitions: Rc<Partitions<E>>,
     lane: Lane,
     costly: Rc<RefCell<BTreeMap<TopicId, TopicPartition>>>,
 ) {
     let new = |bytes| Cleaner::new(bytes).giving_up(lane != Lane::Costly);
-    let mut dedupe_bytes = shard.options().limits.dedupe_bytes;
+    let mut dedupe_bytes = partitions.cx.options().limits.dedupe_bytes;
     let mut cleaner = new(dedupe_bytes);
-    let lane_of = |topic| match shard.image().topic_by_id(topic) {
+    let lane_of = |topic| match partitions.cx.image().topic_by_id(topic) {
         _ if costly.borrow().contains_key(&topic) => Lane::Costly,
         Some(topic) if is_internal(&topic.name) => Lane::Internal,
         _ => Lane::Ordinary,
@@ -155,35 +159,35 @@ async fn compact<E: NetEnv>(
     // Counted across passes: the pause between two is too short for another shard to notice.
     let mut held_for = Duration::ZERO;
     loop {
-        back_off(&shard, more).await;
+        back_off(&partitions, more).await;
         more = false;
-        let concurrency = concurrency(&shard, lane);
+        let concurrency = concurrency(&partitions.cx, lane);
         if concurrency == 0 {
-            match shard.0.phase.stopping.value() {
+            match partitions.cx.phase.stopping.value() {
                 0 => continue,
                 _ => return,
             }
         }
         // As in Kafka, the rounds that run at the same time share the memory for keys.
-        let shared_bytes = shard.dynamic().limits.dedupe_bytes / concurrency;
+        let shared_bytes = partitions.cx.dynamic().limits.dedupe_bytes / concurrency;
         if shared_bytes != dedupe_bytes {
             dedupe_bytes = shared_bytes;
             cleaner = new(dedupe_bytes);
         }
-        costly.borrow_mut().retain(|_, &mut id| shard.0.partitions.opened(id).is_some());
-        paused.retain(|_, until| shard.env().now() < *until);
+        costly.borrow_mut().retain(|_, &mut id| partitions.opened(id).is_some());
+        paused.retain(|_, until| partitions.cx.env().now() < *until);
         // Kept from log to log: otherwise each look at a log would wait for a round of another shard.
         let mut held: Option<Turn> = None;
-        let (mut all, mut has_worked) = (shard.0.partitions.all(), false);
+        let (mut all, mut has_worked) = (partitions.all(), false);
         all.retain(|(_, partition)| partition.log().config().compacts);
-        logs.retain(|&id, _| shard.0.partitions.opened(id).is_some());
-        topics.retain(|&id, _| shard.image().topic_by_id(id).is_some());
+        logs.retain(|&id, _| partitions.opened(id).is_some());
+        topics.retain(|&id, _| partitions.cx.image().topic_by_id(id).is_some());
         all.sort_by_cached_key(|(id, _)| (topics.get(&id.topic).copied(), logs.get(id).copied()));
         for (id, partition) in all {
-            if shard.0.phase.stopping.value() > 0 {
+            if partitions.cx.phase.stopping.value() > 0 {
                 return;
             }
-            if !shard.knows_time() {
+            if !partitions.cx.knows_time() {
                 break;
             }
             if lane_of(id.topic) != lane || paused.contains_key(&id) {
@@ -195,20 +199,20 @@ async fn compact<E: NetEnv>(
             }
             while held.is_none() {
                 if let Some(turn) =
-                    Turn::take(&shard.options().compacting[lane as usize], concurrency)
+                    Turn::take(&partitions.cx.options().compacting[lane as usize], concurrency)
                 {
                     held = Some(turn);
                     break;
                 }
-                if shard.0.phase.stopping.value() > 0 {
+                if partitions.cx.phase.stopping.value() > 0 {
                     return;
                 }
-                shard.env().sleep_until(shard.env().now().after(TURN_PAUSE)).await;
+                partitions.cx.env().sleep_until(partitions.cx.env().now().after(TURN_PAUSE)).await;
             }
-            let begun = shard.env().now();
+            let begun = partitions.cx.env().now();
             let done = partition.compact(&mut cleaner).await;
             if !matches!(done, Ok(None)) {
-                debts.charge(id.topic, shard.env().now().since(begun));
+                debts.charge(id.topic, partitions.cx.env().now().since(begun));
                 logs.insert(id, begun);
                 topics.insert(id.topic, begun);
                 has_worked = true;
@@ -230,24 +234,28 @@ async fn compact<E: NetEnv>(
                 }
                 Err(error) => {
                     if let CompactError::Unreadable(error) = &error {
-                        shard.0.partitions.on_error(&shard, id, error);
+                        partitions.on_error(id, error);
                     }
                     tracing::warn!(%id, %error, "a log was not compacted");
                     // The next pass may follow at once, for the sake of other logs.
-                    let (now, least) = (shard.env().now(), check_interval(&shard));
+                    let (now, least) = (partitions.cx.env().now(), check_interval(&partitions.cx));
                     let factor = if lane == Lane::Costly { PAUSE_FACTOR } else { 0 };
                     paused.insert(id, now.after(least.max(now.since(begun) * factor)));
                 }
             }
-            held_for += shard.env().now().since(begun);
+            held_for += partitions.cx.env().now().since(begun);
             if held_for > TURN_MAX {
                 (held, held_for) = (None, Duration::ZERO);
-                shard.env().sleep_until(shard.env().now().after(2 * TURN_PAUSE)).await;
+                partitions
+                    .cx
+                    .env()
+                    .sleep_until(partitions.cx.env().now().after(2 * TURN_PAUSE))
+                    .await;
             }
-            shard.env().turn().await;
+            partitions.cx.env().turn().await;
         }
         debts.end_pass(has_worked);
-        if shard.0.phase.stopping.value() > 0 {
+        if partitions.cx.phase.stopping.value() > 0 {
             return;
         }
     }

@@ -19,8 +19,8 @@ use engine::ids::{BrokerId, TopicPartition};
 use engine::log::recovery::Salvage;
 use engine::log::{Log, OpenError, Recovered};
 
+use crate::broker::context::ShardContext;
 use crate::broker::inventory;
-use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
 /// A log that may be used.
@@ -38,41 +38,41 @@ impl<E: NetEnv> From<(Log<E>, Recovered)> for Opened<E> {
 }
 
 /// Whether no other replica is known to have all committed records.
-pub(super) fn is_last_resort<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> bool {
-    let image = shard.image();
+pub(super) fn is_last_resort<E: NetEnv>(cx: &ShardContext<E>, id: TopicPartition) -> bool {
+    let image = cx.image();
     let known = image.partition(id.topic, id.partition);
-    known.is_some_and(|it| it.isr.iter().chain(&*it.elr).all(|one| *one == shard.options().me))
+    known.is_some_and(|it| it.isr.iter().chain(&*it.elr).all(|one| *one == cx.options().me))
 }
 
 /// Opens a partition's log. Gives up lost records where the table says so.
 pub(super) async fn open<E: NetEnv>(
-    shard: &Shard<E>,
+    cx: &ShardContext<E>,
     id: TopicPartition,
     config: Rc<LogConfig>,
 ) -> Result<Opened<E>, OpenError> {
-    match shard.0.stores.open(shard.env(), id, config.clone()).await {
+    match cx.stores.open(cx.env(), id, config.clone()).await {
         Err(error @ (OpenError::Gone { .. } | OpenError::Incomplete { .. })) => {
-            Box::pin(on_loss(shard, id, config, error)).await
+            Box::pin(on_loss(cx, id, config, error)).await
         }
         opened => opened.map(Opened::from),
     }
 }
 
 async fn on_loss<E: NetEnv>(
-    shard: &Shard<E>,
+    cx: &ShardContext<E>,
     id: TopicPartition,
     config: Rc<LogConfig>,
     error: OpenError,
 ) -> Result<Opened<E>, OpenError> {
-    let env = shard.env();
-    let stores = &shard.0.stores;
+    let env = cx.env();
+    let stores = &cx.stores;
     let (dir, shared) = stores.of(id);
     let inventory = inventory::path(dir.ancestors().nth(2).unwrap_or(&dir), id.topic);
     tracing::error!(%id, %error, inventory = %inventory.display(), "a replica is lost");
     let expected = stores.expected(env, id).await?;
-    let Some(topic) = shard.image().topic_by_id(id.topic).cloned() else { return Err(error) };
+    let Some(topic) = cx.image().topic_by_id(id.topic).cloned() else { return Err(error) };
     let is_alone =
-        topic.partition(id.partition).is_some_and(|it| *it.replicas == [shard.options().me]);
+        topic.partition(id.partition).is_some_and(|it| *it.replicas == [cx.options().me]);
     let may_lose_tail = is_alone || !expected.exists;
     match error {
         OpenError::Gone { .. } if is_alone => {
@@ -86,7 +86,7 @@ async fn on_loss<E: NetEnv>(
             }
         }
         OpenError::Incomplete { is_tail, .. }
-            if is_last_resort(shard, id) && (may_lose_tail || !is_tail) => {}
+            if is_last_resort(cx, id) && (may_lose_tail || !is_tail) => {}
         _ => return Err(error),
     }
     let terms = Salvage { extent: expected.extent, may_lose_tail };
@@ -108,14 +108,14 @@ async fn on_loss<E: NetEnv>(
 
 /// Tells the controller of leaders that lack committed records, in their place. It elects another replica that is in
 /// sync or eligible, or changes nothing. So a late report is harmless.
-pub(super) fn report<E: NetEnv>(
-    shard: &Shard<E>,
+pub(crate) fn report<E: NetEnv>(
+    cx: &Rc<ShardContext<E>>,
     leaders: BTreeMap<BrokerId, Vec<TopicPartition>>,
 ) {
     for (broker, partitions) in leaders {
-        let Some(epoch) = shard.image().broker(broker).map(|it| it.epoch) else { continue };
+        let Some(epoch) = cx.image().broker(broker).map(|it| it.epoch) else { continue };
         let request = Request::LostReplicas { broker, epoch, partitions, are_gone: false };
-        let reporting = shard.clone();
-        shard.env().spawn(Queue::Replication, async move { _ = reporting.control(request).await });
+        let reporting = cx.clone();
+        cx.env().spawn(Queue::Replication, async move { _ = reporting.control(request).await });
     }
 }

@@ -4,8 +4,6 @@
 //! log is closed only for the last megabytes, and its requests wait meanwhile. A leader then begins
 //! a new leader epoch, so that all users of the partition start over with it.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,13 +11,13 @@ use std::time::Duration;
 use coordinator::controller::{Reply, Request};
 use engine::env::{Queue, Trouble};
 use engine::ids::{BrokerEpoch, TopicPartition};
-use engine::log::moving::{Progress, has_mark, remove_mark, unfinished};
+use engine::log::moving::{has_mark, remove_mark, unfinished};
 
+use crate::broker::context::ShardContext;
 use crate::broker::files::{discard, remove_files, size};
 use crate::broker::log_dirs::partition_dir;
-use crate::broker::opening::open_later;
-use crate::broker::partitions::Unavailable;
-use crate::broker::shard::Shard;
+pub use crate::broker::partitions::pending_moves::{Move, Moves};
+use crate::broker::partitions::{Partitions, Unavailable};
 use crate::broker::usage::Meter;
 use crate::config::dynamic::MOVE_RATE;
 use crate::env::NetEnv;
@@ -30,24 +28,6 @@ const CLOSED_BYTES_MAX: u64 = 8 << 20;
 const LEADERSHIP_PAUSE: Duration = Duration::from_millis(500);
 /// How often a throttled move looks whether its rate has changed.
 const THROTTLE_STEP: Duration = Duration::from_millis(200);
-
-/// The moves of one shard.
-#[derive(Default)]
-pub struct Moves {
-    /// Under way, or waiting for their turn: one for each partition, however often it is asked for.
-    all: RefCell<BTreeMap<TopicPartition, Move>>,
-    /// A task carries them out.
-    is_at_work: Cell<bool>,
-}
-
-/// A partition that goes to another directory.
-#[derive(Clone)]
-pub struct Move {
-    /// Its place in [`crate::broker::log_dirs::LogDirs::all`].
-    pub to: usize,
-    /// How far the copy is.
-    pub progress: Rc<Progress>,
-}
 
 /// Why a partition stays where it is.
 #[derive(Debug, thiserror::Error)]
@@ -62,42 +42,29 @@ enum Stays {
     Alone,
 }
 
-impl Moves {
-    /// Where a partition goes, if it does.
-    pub fn of(&self, id: TopicPartition) -> Option<Move> {
-        self.all.borrow().get(&id).cloned()
-    }
-
-    /// Cancels a partition's move, and returns whether it had one. A move in its last step still arrives.
-    pub(crate) fn cancel(&self, id: TopicPartition) -> bool {
-        let under_way = self.all.borrow_mut().remove(&id);
-        under_way.inspect(|it| it.progress.is_cancelled.set(true)).is_some()
-    }
-}
-
 /// Moves a partition of this shard to a directory in the background. Replaces any earlier move.
-pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, to: usize) {
-    let moves = &shard.0.moves;
+pub(crate) fn begin<E: NetEnv>(partitions: &Rc<Partitions<E>>, id: TopicPartition, to: usize) {
+    let moves = &partitions.moves;
     if moves.of(id).is_some_and(|under_way| under_way.to == to) {
         return;
     }
-    if !moves.cancel(id) && shard.0.stores.place(id) == Some(to) {
+    if !moves.cancel(id) && partitions.cx.stores.place(id) == Some(to) {
         return;
     }
     moves.all.borrow_mut().insert(id, Move { to, progress: Rc::default() });
     if !moves.is_at_work.replace(true) {
-        shard.env().spawn(Queue::Background, work(shard.clone()));
+        partitions.cx.env().spawn(Queue::Background, work(partitions.clone()));
     }
 }
 
 /// Carries out one move after the other until none is left.
-async fn work<E: NetEnv>(shard: Shard<E>) {
-    let (moves, dirs) = (&shard.0.moves, &shard.0.stores.dirs.all);
+async fn work<E: NetEnv>(partitions: Rc<Partitions<E>>) {
+    let (moves, dirs) = (&partitions.moves, &partitions.cx.stores.dirs.all);
     let first = || moves.all.borrow().first_key_value().map(|(id, one)| (*id, one.clone()));
     while let Some((id, begun)) = first() {
         let path = dirs[begun.to].path.display();
-        let was_there = shard.0.stores.place(id) == Some(begun.to);
-        match carry_out(&shard, id, &begun).await {
+        let was_there = partitions.cx.stores.place(id) == Some(begun.to);
+        match carry_out(&partitions, id, &begun).await {
             Ok(()) if was_there => {}
             Ok(()) => tracing::info!(%id, %path, "a partition has moved to another log directory"),
             Err(_) if begun.progress.is_cancelled.get() => {}
@@ -106,9 +73,9 @@ async fn work<E: NetEnv>(shard: Shard<E>) {
             }
         }
         // A move that failed may have left it closed.
-        open_later(&shard, id);
+        partitions.open_later(id);
         let copy = unfinished(&partition_dir(&dirs[begun.to].path, id));
-        if let Err(error) = remove_files(shard.env(), &copy).await {
+        if let Err(error) = remove_files(partitions.cx.env(), &copy).await {
             tracing::warn!(copy = %copy.display(), %error, "cannot remove a partial copy of a log");
         }
         let mut all = moves.all.borrow_mut();
@@ -120,13 +87,13 @@ async fn work<E: NetEnv>(shard: Shard<E>) {
 }
 
 async fn carry_out<E: NetEnv>(
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     id: TopicPartition,
     begun: &Move,
 ) -> Result<(), Stays> {
-    let (env, stores, partitions) = (shard.env(), &shard.0.stores, &shard.0.partitions);
+    let (env, stores) = (partitions.cx.env(), &partitions.cx.stores);
     let interrupted = || io::Error::from(io::ErrorKind::Interrupted);
-    let partition = partitions.get(shard, id).await?;
+    let partition = partitions.get(id).await?;
     let (from, _) = stores.of(id);
     let to = partition_dir(&stores.dirs.all[begun.to].path, id);
     if from == to {
@@ -146,16 +113,16 @@ async fn carry_out<E: NetEnv>(
     remove_files(env, &unfinished(&to)).await?;
     let copy = partition.log().begin_moving(&to, begun.progress.clone()).await?;
     let mut copy = copy.keeping_reserve(stores.shared(begun.to).disk.clone());
-    let pace = async |bytes| throttle(shard, begun, bytes).await;
+    let pace = async |bytes| throttle(&partitions.cx, begun, bytes).await;
     while copy.catch_up_paced(&pace).await? > CLOSED_BYTES_MAX {
-        if shard.0.phase.stopping.value() > 0 || !partition.log().is_open() {
+        if partitions.cx.phase.stopping.value() > 0 || !partition.log().is_open() {
             return Err(interrupted().into());
         }
     }
     ensure_works()?;
     if partition.isr().is_some_and(|isr| isr.len() > 1) {
-        begin_leadership(shard, id).await?;
-        if is_led(shard, id) {
+        begin_leadership(&partitions.cx, id).await?;
+        if is_led(&partitions.cx, id) {
             return Err(Stays::Alone);
         }
     }
@@ -189,46 +156,51 @@ async fn carry_out<E: NetEnv>(
         closed.fail(&format!("a copy in {} could not be removed: {error}", to.display()));
         return Ok(moved?);
     }
-    while begin_leadership(shard, id).await.is_err() && shard.0.phase.stopping.value() == 0 {
+    while begin_leadership(&partitions.cx, id).await.is_err()
+        && partitions.cx.phase.stopping.value() == 0
+    {
         env.sleep_until(env.now().after(LEADERSHIP_PAUSE)).await;
     }
     drop(closed);
-    partitions.get(shard, id).await?;
+    partitions.get(id).await?;
     Ok(moved?)
 }
 
 /// Waits until the broker's moves have paid off so many more bytes.
-async fn throttle<E: NetEnv>(shard: &Shard<E>, begun: &Move, mut bytes: u64) {
+async fn throttle<E: NetEnv>(cx: &ShardContext<E>, begun: &Move, mut bytes: u64) {
     while let Some(rate) =
-        shard.dynamic().text(MOVE_RATE).and_then(|text| text.trim().parse::<f64>().ok())
+        cx.dynamic().text(MOVE_RATE).and_then(|text| text.trim().parse::<f64>().ok())
         && !begun.progress.is_cancelled.get()
-        && shard.0.phase.stopping.value() == 0
+        && cx.phase.stopping.value() == 0
     {
-        let (meter, now) = (Meter::new(MOVE_RATE, rate.max(1.0), THROTTLE_STEP), shard.env().now());
-        match shard.options().usage.charge(meter, std::mem::take(&mut bytes) as f64, now) {
+        let (meter, now) = (Meter::new(MOVE_RATE, rate.max(1.0), THROTTLE_STEP), cx.env().now());
+        match cx.options().usage.charge(meter, std::mem::take(&mut bytes) as f64, now) {
             Duration::ZERO => return,
-            pause => shard.env().sleep_until(now.after(pause.min(THROTTLE_STEP))).await,
+            pause => cx.env().sleep_until(now.after(pause.min(THROTTLE_STEP))).await,
         }
     }
 }
 
-fn is_led<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> bool {
-    let image = shard.image();
+fn is_led<E: NetEnv>(cx: &ShardContext<E>, id: TopicPartition) -> bool {
+    let image = cx.image();
     let known = image.partition(id.topic, id.partition);
-    known.is_some_and(|known| known.leader == Some(shard.options().me))
+    known.is_some_and(|known| known.leader == Some(cx.options().me))
 }
 
 /// Asks the controller for a new leader epoch of a partition that this broker leads. On return,
 /// this broker's images show the epoch.
-async fn begin_leadership<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> Result<(), Stays> {
-    let (image, broker) = (shard.image(), shard.options().me);
+async fn begin_leadership<E: NetEnv>(
+    cx: &ShardContext<E>,
+    id: TopicPartition,
+) -> Result<(), Stays> {
+    let (image, broker) = (cx.image(), cx.options().me);
     let Some(known) = image.partition(id.topic, id.partition) else { return Ok(()) };
-    if !is_led(shard, id) {
+    if !is_led(cx, id) {
         return Ok(());
     }
     let epoch = image.broker(broker).map_or(BrokerEpoch(-1), |broker| broker.epoch);
     let partitions = vec![(id, known.leader_epoch)];
-    match shard.control(Request::NewTerms { broker, epoch, partitions }).await {
+    match cx.control(Request::NewTerms { broker, epoch, partitions }).await {
         Some(Reply::NewTerms(Ok(()))) => Ok(()),
         _ => Err(Stays::Leadership),
     }

@@ -1,6 +1,8 @@
 //! Small partition queries, as data that crosses lanes. The admin APIs send them to the shard that
 //! owns the partition.
 
+use std::rc::Rc;
+
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::log::retention::DeleteError;
 use engine::producers::ActiveProducer;
@@ -8,10 +10,9 @@ use engine::time::Timestamp;
 use replication::{Isolation, Partition};
 
 use crate::broker::moves::{self, Move};
-use crate::broker::partitions::Unavailable;
+use crate::broker::partitions::{Partitions, Unavailable};
 use crate::broker::queues::Work;
 use crate::broker::read::Fault;
-use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
 
@@ -147,13 +148,13 @@ impl Query {
 }
 
 /// Runs a query on the shard that owns the partition.
-pub async fn tell<E: NetEnv>(shard: &Shard<E>, ask: Query) -> QueryResult {
-    let partition = shard.0.partitions.get(shard, ask.partition()).await;
+pub async fn tell<E: NetEnv>(partitions: &Rc<Partitions<E>>, ask: Query) -> QueryResult {
+    let partition = partitions.get(ask.partition()).await;
     match ask {
         Query::Size(_) => QueryResult::Size(partition.map(|partition| {
             let log = partition.log();
-            let dir = shard.0.stores.place(log.identity()).unwrap_or_default();
-            let future = shard.0.moves.of(log.identity()).filter(|it| it.to != dir);
+            let dir = partitions.cx.stores.place(log.identity()).unwrap_or_default();
+            let future = partitions.moves.of(log.identity()).filter(|it| it.to != dir);
             let future = future.map(|Move { to, progress }| {
                 let lag = log.end().value().saturating_sub(progress.end.get());
                 (to, progress.bytes.get(), lag)
@@ -163,14 +164,14 @@ pub async fn tell<E: NetEnv>(shard: &Shard<E>, ask: Query) -> QueryResult {
         Query::FindOffset { id, tenant, point, leader_epoch, isolation } => {
             let _place = match point {
                 Point::Earliest | Point::Latest => None,
-                _ => Some(shard.0.queues.enter(tenant, Work::Lookup).await),
+                _ => Some(partitions.cx.queues.enter(tenant, Work::Lookup).await),
             };
             let found = match partition {
                 Ok(partition) => find(&partition, point, leader_epoch, isolation).await,
                 Err(error) => Err(error.into()),
             };
             if let Err(Fault::Read(error)) = &found {
-                shard.0.partitions.on_error(shard, id, error);
+                partitions.on_error(id, error);
             }
             QueryResult::FoundOffset(found)
         }
@@ -188,11 +189,11 @@ pub async fn tell<E: NetEnv>(shard: &Shard<E>, ask: Query) -> QueryResult {
                 .map_err(Fault::from),
             Err(error) => Err(error.into()),
         }),
-        Query::Move { id, to } => {
-            QueryResult::Moving(partition.map(|_| moves::begin(shard, id, to)).inspect_err(|_| {
-                shard.0.stores.prefer(id, to);
-            }))
-        }
+        Query::Move { id, to } => QueryResult::Moving(
+            partition.map(|_| moves::begin(partitions, id, to)).inspect_err(|_| {
+                partitions.cx.stores.prefer(id, to);
+            }),
+        ),
         Query::Producers(_) => QueryResult::Producers(partition.map(|partition| {
             partition.log().with_producers(|producers| producers.active().collect())
         })),

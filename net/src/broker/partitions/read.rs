@@ -2,6 +2,7 @@
 //! [grants](crate::broker::admission::grants) from the files. The first read arms its reader's ready set for the
 //! partition's next change.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,16 +12,16 @@ use engine::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use engine::log::{Aborted, ReadError, Span};
 use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::time::Instant;
+use engine::wait::Watch;
 use replication::leader::EpochMismatch;
 use replication::{Isolation, Partition};
 use smallvec::SmallVec;
 
 use crate::broker::admission::grants::Demand;
+use crate::broker::context::ShardContext;
 use crate::broker::deadline::in_time;
-use crate::broker::partitions::Unavailable;
+use crate::broker::partitions::{Partitions, Unavailable};
 use crate::broker::queues::Work;
-use crate::broker::ready_set::{Events, Ready, Watcher};
-use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};
 use crate::transport::budget::{Account, Held};
@@ -124,6 +125,22 @@ pub enum Fault {
     Read(#[from] ReadError),
 }
 
+/// The next events of a partition: a watch reaches its value, or closes.
+pub struct Events {
+    /// These wake the reader.
+    pub urgent: [(Watch, u64); 2],
+    /// This one is only recorded, unless the reader waits for lazy events, too.
+    pub lazy: Option<(Watch, u64)>,
+}
+
+/// A partition that has had an event.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ready {
+    pub id: TopicPartition,
+    /// The reader's own number for it. It stays the same for the life of the set.
+    pub slot: u32,
+}
+
 /// The read of one partition of a Fetch.
 pub(crate) struct SlotRead {
     /// See [`Ready::slot`].
@@ -146,31 +163,31 @@ impl SlotRead {
     }
 }
 
-/// Finds the offsets of partitions of this shard, and their batches in the cache, up to `bytes_max` in all. The
-/// `watcher` learns of each change after those offsets.
+/// Finds the offsets of partitions of this shard, and their batches in the cache, up to `bytes_max` in all. `arm`
+/// gets the events that follow those offsets.
 pub(crate) async fn read_cached<E: NetEnv>(
-    shard: &Shard<E>,
-    watcher: &Arc<Watcher<E>>,
+    partitions: &Rc<Partitions<E>>,
     reads: &mut [SlotRead],
     bytes_max: usize,
+    arm: impl Fn(Ready, Events),
 ) {
-    let (watches, mut left) = (watcher.on(shard), bytes_max);
+    let mut left = bytes_max;
     for (number, round) in reads.chunks_mut(ROUND_ITEMS_MAX).enumerate() {
         if number > 0 {
-            shard.env().turn().await;
+            partitions.cx.env().turn().await;
         }
-        shard.0.partitions.prefetch(round.iter().map(|read| (read.spec.id, 0)));
+        partitions.prefetch(round.iter().map(|read| (read.spec.id, 0)));
         for SlotRead { slot, spec, part, .. } in round {
-            let partition = match readable(shard, spec).await {
+            let partition = match readable(partitions, spec).await {
                 Ok(partition) => partition,
                 Err(why) => {
                     *part = ReadPart::unavailable(why);
                     continue;
                 }
             };
-            *part = ReadPart::of(shard, &partition, spec);
+            *part = ReadPart::of(&partitions.cx, &partition, spec);
             let events = next_events(&partition, spec.isolation);
-            watches.arm(Ready { id: spec.id, slot: *slot }, events);
+            arm(Ready { id: spec.id, slot: *slot }, events);
             // Batches came while nobody watched, and the journal still lingers over them.
             if partition.log().end() > part.high_watermark {
                 partition.log().hurry();
@@ -184,7 +201,7 @@ pub(crate) async fn read_cached<E: NetEnv>(
                 found.next = next.filter(|_| found.bytes > 0);
                 if next.is_none() && partition.log().is_cached(spec.from) {
                     let read =
-                        Box::pin(read_batches(shard, &partition, spec, bytes_max, None)).await;
+                        Box::pin(read_batches(partitions, &partition, spec, bytes_max, None)).await;
                     part.set(&partition, read);
                 }
                 left = left.saturating_sub(part.bytes());
@@ -196,73 +213,81 @@ pub(crate) async fn read_cached<E: NetEnv>(
 /// Reads a partition of this shard from wherever its batches are, up to about `bytes_max`. With `first_until`, its
 /// first batch is given even if it is longer, unless memory is short or others like it are being read until then.
 pub(crate) async fn read_granted<E: NetEnv>(
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     reader: &Reader,
     spec: &ReadSpec,
     bytes_max: usize,
     first_until: Option<Instant>,
 ) -> ReadPart {
-    let mut part = read_one(shard, spec, bytes_max, None).await;
+    let mut part = read_one(partitions, spec, bytes_max, None).await;
     if let Some(until) = first_until.filter(|_| part.bytes() == 0 && part.has_more(spec)) {
-        part =
-            Box::pin(read_oversized(shard, reader, until, spec, bytes_max)).await.unwrap_or(part);
+        part = Box::pin(read_oversized(partitions, reader, until, spec, bytes_max))
+            .await
+            .unwrap_or(part);
     }
-    shard.env().turn().await;
+    partitions.cx.env().turn().await;
     part
 }
 
 /// Reads a first batch of any length. No Fetch has reserved memory or time for that, so these reads
 /// take turns. `None`: the client has to ask again.
 async fn read_oversized<E: NetEnv>(
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     reader: &Reader,
     until: Instant,
     spec: &ReadSpec,
     bytes_max: usize,
 ) -> Option<ReadPart> {
-    if shard.env().now() >= until {
+    if partitions.cx.env().now() >= until {
         return None;
     }
-    let _place =
-        in_time(shard, Some(until), shard.0.queues.enter(reader.tenant, Work::Oversized)).await?;
+    let _place = in_time(
+        &partitions.cx,
+        Some(until),
+        partitions.cx.queues.enter(reader.tenant, Work::Oversized),
+    )
+    .await?;
     // A crowd that the memory refuses must not have the batch read for each of its members.
-    let bytes = shard.0.partitions.opened(spec.id)?.log().batch_bytes(spec.from).await;
+    let bytes = partitions.opened(spec.id)?.log().batch_bytes(spec.from).await;
     if bytes.is_some_and(|bytes| bytes > bytes_max && !reader.account.fetch_takes(bytes)) {
-        shard.hit(Limit::RequestMemory, reader.tenant);
+        partitions.cx.hit(Limit::RequestMemory, reader.tenant);
         return None;
     }
-    let part = read_one(shard, spec, bytes_max, Some(reader)).await;
-    shard.env().turn().await;
+    let part = read_one(partitions, spec, bytes_max, Some(reader)).await;
+    partitions.cx.env().turn().await;
     Some(part)
 }
 
 /// The partition, if this broker may serve the read.
 async fn readable<E: NetEnv>(
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     spec: &ReadSpec,
 ) -> Result<Partition<E>, Unavailable> {
-    let partitions = &shard.0.partitions;
-    let partition = match partitions.opened(spec.id).filter(|_| !shard.0.phase.gate.is_closed()) {
-        Some(partition) => partition,
-        None => Box::pin(partitions.get(shard, spec.id)).await?,
-    };
+    let partition =
+        match partitions.opened(spec.id).filter(|_| !partitions.cx.phase.gate.is_closed()) {
+            Some(partition) => partition,
+            None => Box::pin(partitions.get(spec.id)).await?,
+        };
     let may_follow = spec.route == Route::AnyReplica && partition.followed().is_some();
     if partition.is_leader() || may_follow { Ok(partition) } else { Err(Unavailable::NotLeader) }
 }
 
 async fn read_one<E: NetEnv>(
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     spec: &ReadSpec,
     bytes_max: usize,
     oversized_for: Option<&Reader>,
 ) -> ReadPart {
-    let partition = match readable(shard, spec).await {
+    let partition = match readable(partitions, spec).await {
         Ok(partition) => partition,
         Err(why) => return ReadPart::unavailable(why),
     };
-    let mut part = ReadPart::of(shard, &partition, spec);
+    let mut part = ReadPart::of(&partitions.cx, &partition, spec);
     if part.has_more(spec) {
-        part.set(&partition, read_batches(shard, &partition, spec, bytes_max, oversized_for).await);
+        part.set(
+            &partition,
+            read_batches(partitions, &partition, spec, bytes_max, oversized_for).await,
+        );
     }
     part
 }
@@ -290,13 +315,13 @@ fn examine<E: NetEnv>(partition: &Partition<E>, spec: &ReadSpec) -> Result<Found
 
 /// Gives a batch that is longer than `bytes_max` only if `oversized_for` names who asks for it.
 async fn read_batches<E: NetEnv>(
-    shard: &Shard<E>,
+    partitions: &Rc<Partitions<E>>,
     partition: &Partition<E>,
     spec: &ReadSpec,
     bytes_max: usize,
     oversized_for: Option<&Reader>,
 ) -> Result<Found, Fault> {
-    let on_error = |error: &ReadError| shard.0.partitions.on_error(shard, spec.id, error);
+    let on_error = |error: &ReadError| partitions.on_error(spec.id, error);
     if let Some(span) = partition.span(spec.from, bytes_max, spec.isolation).await {
         let tail = partition.tail(span.next, bytes_max - span.piece.size(), spec.isolation);
         let mut found = Found::default();
@@ -312,7 +337,7 @@ async fn read_batches<E: NetEnv>(
     // No Fetch has reserved memory for such a batch. Without memory its client has to ask again.
     let held = match oversized_for.filter(|_| chunk.bytes > bytes_max) {
         Some(reader) if !reader.account.fetch_takes(chunk.bytes) => {
-            shard.hit(Limit::RequestMemory, reader.tenant);
+            partitions.cx.hit(Limit::RequestMemory, reader.tenant);
             return Ok(Found::default());
         }
         reader => reader.map(|reader| reader.account.hold(chunk.bytes)),
@@ -340,8 +365,8 @@ fn next_events<E: NetEnv>(partition: &Partition<E>, isolation: Isolation) -> Eve
 
 impl ReadPart {
     /// The offsets of a partition, without batches.
-    fn of<E: NetEnv>(shard: &Shard<E>, partition: &Partition<E>, spec: &ReadSpec) -> ReadPart {
-        raise(&shard.metrics().partition_reads, 1);
+    fn of<E: NetEnv>(cx: &ShardContext<E>, partition: &Partition<E>, spec: &ReadSpec) -> ReadPart {
+        raise(&cx.metrics().partition_reads, 1);
         let (high_watermark, log_start) = (partition.high_watermark(), partition.log().start());
         let last_stable = partition.log().last_stable(high_watermark);
         let mut part =

@@ -11,11 +11,11 @@ use engine::wait::Watch;
 use replication::Partition;
 
 /// A map by partition. Only for partitions that exist: a client cannot choose their ids, and so no collisions.
-pub(super) type IdMap<V> = HashMap<TopicPartition, V, BuildHasherDefault<IdHasher>>;
+pub(crate) type IdMap<V> = HashMap<TopicPartition, V, BuildHasherDefault<IdHasher>>;
 
 /// A folded multiplication for each word. It has no seed, so a simulation repeats.
 #[derive(Default)]
-pub(super) struct IdHasher(u64);
+pub(crate) struct IdHasher(u64);
 
 impl Hasher for IdHasher {
     #[inline]

@@ -7,41 +7,21 @@
 //! | works | [`Shard::call`], [`Shard::scatter`] | the work goes on to its end |
 //! | may stop at any wait | [`Shard::park`] | the wait ends |
 
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::task::Context;
 
 use engine::env::Queue;
 use engine::histogram::raise;
 use engine::ids::TopicPartition;
-use futures_lite::future::{self, BoxedLocal};
+use futures_lite::future;
 
-use crate::broker::mesh::{self, Answering, Ends, Mesh};
-use crate::broker::shard::Shard;
-use crate::broker::usage::Meter;
+use crate::broker::mesh::{self, Answering};
+use crate::broker::shard::{Call, Erased, Shard};
+pub use crate::broker::shard::{ShardEnds, ShardMesh};
 use crate::env::NetEnv;
 use crate::limits::Tenant;
-
-/// A call on its lane.
-pub struct Call<E: NetEnv>(Box<Begin<E>>);
-type Begin<E> = dyn FnOnce(Shard<E>, Answering<E, Call<E>, Erased>) -> BoxedLocal<()> + Send;
-/// An answer on its lane. [`Reply`] and [`Awaited`] know its type.
-type Erased = Box<dyn Any + Send>;
-
-/// The mesh of this process.
-pub type ShardMesh<E> = Mesh<E, Call<E>, Erased>;
-/// One shard's lane ends.
-pub type ShardEnds<E> = Ends<E, Call<E>, Erased>;
-
-/// Begins to serve the calls of the other shards.
-pub(crate) fn serve<E: NetEnv>(shard: &Shard<E>, ends: ShardEnds<E>) -> ShardMesh<E> {
-    let serving = shard.clone();
-    Mesh::start(shard.env(), ends, move |_, Call(begin), answering| {
-        begin(serving.clone(), answering)
-    })
-}
 
 /// The right to answer one call.
 pub struct Reply<E: NetEnv, T>(Answering<E, Call<E>, Erased>, PhantomData<T>);
@@ -76,25 +56,7 @@ impl<E: NetEnv, T: 'static> Awaited<E, T> {
 impl<E: NetEnv> Shard<E> {
     /// The numbers of the other shards.
     pub fn others(&self) -> impl Iterator<Item = usize> {
-        (0..self.0.count).filter(|&other| other != self.0.index)
-    }
-
-    /// Charges the time in which `work` runs to a client's `request_percentage`, and that of its calls on other
-    /// shards. Waiting is free.
-    pub(crate) async fn metered<T>(
-        &self,
-        meter: Option<Meter>,
-        mut work: Pin<&mut (dyn Future<Output = T> + '_)>,
-    ) -> T {
-        let Some(meter) = meter else { return work.await };
-        future::poll_fn(|cx| {
-            let (begun, outer) = (self.env().now(), self.0.meter.replace(Some(meter)));
-            let polled = work.as_mut().poll(cx);
-            self.0.meter.set(outer);
-            self.options().usage.charge_time(meter, self.env().now().since(begun), begun);
-            polled
-        })
-        .await
+        (0..self.count).filter(|&other| other != self.index)
     }
 
     /// Runs `begin` on another shard. Later calls from this shard wait there until it has returned.
@@ -139,7 +101,7 @@ impl<E: NetEnv> Shard<E> {
         to: usize,
         work: impl AsyncFnOnce(&Shard<E>) -> T + Send + 'static,
     ) -> Awaited<E, T> {
-        let (tenant, meter) = (Tenant::of_task(self.env()), self.0.meter.get());
+        let (tenant, meter) = (Tenant::of_task(self.env()), self.meter.get());
         self.call_in_order(to, async move |shard, reply| {
             shard.env().clone().spawn(Queue::Request, async move {
                 tenant.adopt_task(shard.env());
@@ -154,7 +116,7 @@ impl<E: NetEnv> Shard<E> {
         to: usize,
         wait: impl AsyncFnOnce(&Shard<E>) -> T + Send + 'static,
     ) -> Awaited<E, T> {
-        let (tenant, meter) = (Tenant::of_task(self.env()), self.0.meter.get());
+        let (tenant, meter) = (Tenant::of_task(self.env()), self.meter.get());
         self.call_in_order(to, async move |shard, reply| {
             let forgotten = reply.0.forgotten();
             shard.env().clone().spawn(Queue::Request, async move {
@@ -174,17 +136,17 @@ impl<E: NetEnv> Shard<E> {
         work: impl AsyncFnOnce(&Shard<E>, Vec<I>) -> Vec<T> + Copy + Send + 'static,
     ) -> Vec<T> {
         let owners: Vec<usize> = items.iter().map(|item| self.owner(partition(item))).collect();
-        if owners.iter().all(|&owner| owner == self.0.index) {
+        if owners.iter().all(|&owner| owner == self.index) {
             return work(self, items).await;
         }
         let mut shares: BTreeMap<usize, Vec<I>> = BTreeMap::new();
         for (&owner, item) in owners.iter().zip(items) {
             shares.entry(owner).or_default().push(item);
         }
-        let own = shares.remove(&self.0.index).unwrap_or_default();
+        let own = shares.remove(&self.index).unwrap_or_default();
         let call = |(to, share)| (to, self.call(to, async move |shard| work(shard, share).await));
         let calls: Vec<_> = shares.into_iter().map(call).collect();
-        let mut answers = BTreeMap::from([(self.0.index, work(self, own).await.into_iter())]);
+        let mut answers = BTreeMap::from([(self.index, work(self, own).await.into_iter())]);
         for (owner, call) in calls {
             answers.insert(owner, call.answer().await.into_iter());
         }

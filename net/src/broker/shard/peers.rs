@@ -10,8 +10,8 @@ use engine::ids::BrokerId;
 use engine::time::Instant;
 use engine::wait::Turns;
 
+use crate::broker::context::ShardContext;
 use crate::broker::deadline::in_time;
-use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError, ResponseFrame};
 use crate::wire::Request;
@@ -45,7 +45,7 @@ impl<E: NetEnv> Peers<E> {
     /// returns [`LinkError::Closed`] if the broker is not known to be up.
     pub async fn call<'q, R: Request<'q>>(
         &self,
-        shard: &Shard<E>,
+        cx: &ShardContext<E>,
         to: BrokerId,
         request: &R,
         version: i16,
@@ -53,18 +53,18 @@ impl<E: NetEnv> Peers<E> {
     ) -> Result<ResponseFrame, LinkError> {
         let calls =
             self.calls.borrow_mut().entry(to).or_insert_with(|| Turns::new(CALLS_MAX)).clone();
-        let until = shard.env().now().after(within);
-        let _turn = in_time(shard, Some(until), calls.take()).await.ok_or(LinkError::Closed)?;
+        let until = cx.env().now().after(within);
+        let _turn = in_time(cx, Some(until), calls.take()).await.ok_or(LinkError::Closed)?;
         let mut link = match self.idle(to).await {
             Some(link) => link,
             None => {
-                let address = shard.peer_address(to).ok_or(LinkError::Closed)?;
-                Link::connect(shard.env(), &shard.options().security.to_brokers(), &address, within)
+                let address = cx.peer_address(to).ok_or(LinkError::Closed)?;
+                Link::connect(cx.env(), &cx.options().security.to_brokers(), &address, within)
                     .await?
             }
         };
         let answer = link.call(request, version, within).await?;
-        self.idle.borrow_mut().entry(to).or_default().push((link, shard.env().now()));
+        self.idle.borrow_mut().entry(to).or_default().push((link, cx.env().now()));
         Ok(answer)
     }
 

@@ -27,9 +27,9 @@ use engine::wait::Watch;
 use replication::Partition;
 use replication::config::ReplicationConfig;
 
+use net::broker::isr;
 use net::broker::log_dirs::{LogDir, LogDirs};
 use net::broker::mesh::Ends;
-use net::broker::roles;
 use net::broker::shard::{Options, QuorumOptions, Shard};
 use net::config::{Inputs, resolve};
 use net::env::sim::SimNet;
@@ -161,11 +161,11 @@ impl World {
                 let ends = Ends { calls, answers };
                 Shard::new(
                     &machine.env(),
-                    index,
-                    count,
+                    (index, count),
                     options.clone(),
                     ends,
                     net::hosted::on_image,
+                    net::hosted::on_role,
                 )
             })
             .collect();
@@ -185,12 +185,15 @@ impl World {
             join(&decider, &shards[0]).await;
             for (shard, bindings) in shards.iter().zip(bindings) {
                 node::listen(shard, bindings).await.expect("the bindings are there");
-                shard.env().spawn(Queue::Background, net::broker::opening::open_own(shard.clone()));
-                shard.env().spawn(Queue::Replication, follower::run(shard.clone()));
-                shard.env().spawn(Queue::Replication, roles::alter_partitions(shard.clone()));
                 shard.env().spawn(
                     Queue::Background,
-                    net::broker::maintenance::store_extents(shard.clone()),
+                    net::broker::opening::open_own(shard.partitions().clone()),
+                );
+                shard.env().spawn(Queue::Replication, follower::run(shard.clone()));
+                shard.env().spawn(Queue::Replication, isr::alter_partitions(shard.clone()));
+                shard.env().spawn(
+                    Queue::Background,
+                    net::broker::maintenance::store_extents(shard.partitions().clone()),
                 );
                 let losing = shard.clone();
                 shard.env().spawn(Queue::Background, async move {

@@ -14,16 +14,21 @@ const STEP: usize = 256;
 
 /// The shard's figures now.
 pub async fn take<E: NetEnv>(shard: &Shard<E>) -> Survey {
-    let partitions = shard.0.partitions.all();
+    let partitions = shard.partitions().all();
     let mut survey = Survey {
-        shard: shard.0.index,
+        shard: shard.index,
         replicas: partitions.len() as u64,
-        offline: shard.0.partitions.offline() as u64,
-        quorum: shard.0.metadata.quorum_status.borrow().as_ref().map(|status| status()),
+        offline: shard.partitions().offline() as u64,
+        quorum: shard.metadata.quorum_status.borrow().as_ref().map(|status| status()),
         ..Survey::default()
     };
-    let mut topics: BTreeMap<_, (u64, Traffic)> =
-        shard.0.traffic.borrow().iter().map(|(id, traffic)| (*id, (0, *traffic))).collect();
+    let mut topics: BTreeMap<_, (u64, Traffic)> = shard
+        .partitions()
+        .traffic
+        .borrow()
+        .iter()
+        .map(|(id, traffic)| (*id, (0, *traffic)))
+        .collect();
     for step in partitions.chunks(STEP) {
         for (id, partition) in step {
             topics.entry(id.topic).or_default().0 += partition.log().size();

@@ -21,33 +21,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
 
-use engine::ids::TopicPartition;
-use engine::wait::{Subscription, Watch};
+use engine::wait::Subscription;
 use futures_lite::future::{self, BoxedLocal};
 
-use super::table::IdMap;
 use crate::broker::calls::Awaited;
+use crate::broker::partitions::table::IdMap;
+use crate::broker::read::{self, SlotRead};
+pub use crate::broker::read::{Events, Ready};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
 /// How often a reader reads all its partitions anyway. Retention and compaction raise no watch.
 pub const RESCAN_EVERY: Duration = Duration::from_secs(5);
-
-/// The next events of a partition: a watch reaches its value, or closes.
-pub struct Events {
-    /// These wake the reader.
-    pub urgent: [(Watch, u64); 2],
-    /// This one is only recorded, unless the reader waits for [`Urgency::Lazy`].
-    pub lazy: Option<(Watch, u64)>,
-}
-
-/// A partition that has had an event.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ready {
-    pub id: TopicPartition,
-    /// The reader's own number for it. It stays the same for the life of the set.
-    pub slot: u32,
-}
 
 /// The class of an event. As an argument: the lowest class that counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -143,7 +128,7 @@ impl<E: NetEnv> ReadySet<E> {
             reader: Reader::Awake,
             wakers: BTreeMap::new(),
         });
-        let watcher = Arc::new(Watcher { home: shard.0.index, number, state });
+        let watcher = Arc::new(Watcher { home: shard.index, number, state });
         ReadySet { armed: Disarm { shard: shard.clone(), watcher }, relays: RefCell::default() }
     }
 
@@ -192,7 +177,7 @@ impl<E: NetEnv> ReadySet<E> {
         let woken = |state: &mut State<E>| {
             matches!(state.reader, Reader::Awake | Reader::Served(_)).then_some(())
         };
-        let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
+        let stopping = async { _ = shard.phase.stopping.reach(1).await };
         future::or(watcher.until(watcher.home, woken), future::or(stopping, over)).await;
         let served = watcher.until(watcher.home, State::unpark).await?;
         Some(*served.downcast().expect("it is the result of this read"))
@@ -210,14 +195,14 @@ impl<E: NetEnv> Drop for Disarm<E> {
         let Disarm { shard, watcher } = self;
         shard.state::<Armed>().sets.borrow_mut().remove(&(watcher.home, watcher.number));
         // Dropped after the lock is released.
-        let _waker = watcher.lock().wakers.remove(&shard.0.index);
+        let _waker = watcher.lock().wakers.remove(&shard.index);
     }
 }
 
 /// Runs the reads that this shard claims, for as long as the set lives.
 async fn relay<E: NetEnv>(shard: &Shard<E>, watcher: Arc<Watcher<E>>) {
     let _disarm = Disarm { shard: shard.clone(), watcher: watcher.clone() };
-    let owner = shard.0.index;
+    let owner = shard.index;
     loop {
         let (read, ids) = watcher.until(owner, |state| state.begin_read(owner)).await;
         let result = read(shard.clone(), ids).await;
@@ -230,6 +215,20 @@ async fn relay<E: NetEnv>(shard: &Shard<E>, watcher: Arc<Watcher<E>>) {
 }
 
 impl<E: NetEnv> Watcher<E> {
+    /// [Reads](read::read_cached) partitions of `shard`, and watches each for its next change.
+    pub(crate) async fn read_cached(
+        self: &Arc<Self>,
+        shard: &Shard<E>,
+        reads: &mut [SlotRead],
+        bytes_max: usize,
+    ) {
+        let watches = self.on(shard);
+        read::read_cached(shard.partitions(), reads, bytes_max, |ready, events| {
+            watches.arm(ready, events)
+        })
+        .await;
+    }
+
     /// Its watches on `shard`. Those of a set that has ended last only as long as the result.
     pub fn on<'w>(self: &'w Arc<Self>, shard: &Shard<E>) -> Watches<'w, E> {
         let mut sets = shard.state::<Armed>().sets.borrow_mut();
@@ -237,7 +236,7 @@ impl<E: NetEnv> Watcher<E> {
             Reader::Gone => Rc::default(),
             _ => sets.entry((self.home, self.number)).or_default().clone(),
         };
-        Watches { watcher: self, owner: shard.0.index, waits }
+        Watches { watcher: self, owner: shard.index, waits }
     }
 
     fn lock(&self) -> MutexGuard<'_, State<E>> {

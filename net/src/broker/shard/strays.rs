@@ -1,18 +1,11 @@
 //! Copies of partitions that belong to no assignment of this broker (Kafka's *stray* logs).
-//!
-//! A reassignment takes a replica away. Its files are removed in the background, and a restart may come first.
-//! If the replica is assigned back, its old copy must not be used: the other replicas may have dropped
-//! tombstones that it never got. So a copy is *stale* until its files are gone. If a restart makes the broker forget that, the
-//! replica is emptied later ([`replication::Partition::on_added`]).
 
-use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinator::cluster::Partition;
-use engine::ids::{BrokerId, TopicId, TopicPartition};
+use engine::ids::{TopicId, TopicPartition};
 use futures_lite::future;
 
 use crate::broker::files::{damaged, remove_files};
@@ -21,75 +14,22 @@ use crate::broker::log_dirs::{copies, partition_dir, stored};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
-/// Copies that a shard removes at a time. The journal's syncs wait for the same threads.
-const REMOVING_MAX: usize = 2;
-
-/// The stale copies of one shard.
-#[derive(Default)]
-pub(crate) struct Stale {
-    all: RefCell<BTreeSet<TopicPartition>>,
-    /// Those that wait for a worker, and the last that was given to one. The workers go round.
-    waiting: RefCell<BTreeSet<TopicPartition>>,
-    last: Cell<Option<TopicPartition>>,
-    workers: Cell<usize>,
-}
-
-impl Stale {
-    pub fn has(&self, id: TopicPartition) -> bool {
-        self.all.borrow().contains(&id)
-    }
-
-    /// Notes a stale copy. Returns whether the caller must start a worker.
-    pub fn add(&self, id: TopicPartition) -> bool {
-        self.all.borrow_mut().insert(id);
-        self.waiting.borrow_mut().insert(id);
-        let is_needed = self.workers.get() < REMOVING_MAX;
-        self.workers.update(|count| count + usize::from(is_needed));
-        is_needed
-    }
-
-    /// A worker's next copy. `None` ends that worker.
-    pub fn next(&self) -> Option<TopicPartition> {
-        let mut waiting = self.waiting.borrow_mut();
-        let after = self.last.get().map_or(Bound::Unbounded, Bound::Excluded);
-        let next = waiting.range((after, Bound::Unbounded)).next().or(waiting.first()).copied();
-        match next {
-            Some(id) => _ = waiting.remove(&id),
-            None => self.workers.update(|count| count - 1),
-        }
-        self.last.set(next);
-        next
-    }
-
-    /// The copy is gone, or has to stay.
-    pub fn settle(&self, id: TopicPartition) {
-        self.all.borrow_mut().remove(&id);
-    }
-}
-
-/// Whether other replicas are known to have all committed records, and `me` is not. Otherwise even a stale
-/// copy may be the best that is left.
-pub(crate) fn is_spare(partition: &Partition, me: BrokerId) -> bool {
-    let mut complete = partition.isr.iter().chain(partition.elr.iter());
-    complete.clone().next().is_some() && !complete.any(|id| *id == me)
-}
-
 /// Finishes the removals that an earlier run had begun, and removes the empty directories and the inventories of deleted topics.
 /// Runs on shard 0, once in `every`.
 ///
 /// A whole copy stays, and the log names it. The metadata may be an old backup, and that copy the only one.
 pub async fn sweep<E: NetEnv>(shard: Shard<E>, every: Duration) {
-    let _ = shard.0.metadata.image_offset.reach(1).await;
-    let _ = shard.0.phase.prepared.reach(1).await;
+    let _ = shard.metadata.image_offset.reach(1).await;
+    let _ = shard.phase.prepared.reach(1).await;
     let (mut has_strays, mut unknown) = (true, BTreeMap::new());
-    while shard.0.phase.stopping.value() == 0 {
+    while shard.phase.stopping.value() == 0 {
         has_strays = has_strays && finish_removals(&shard).await;
-        let keeps_damaged = &shard.0.stores.dirs.keeps_damaged;
+        let keeps_damaged = &shard.stores.dirs.keeps_damaged;
         if keeps_damaged.swap(false, Ordering::AcqRel) && remove_damaged(&shard).await {
             keeps_damaged.store(true, Ordering::Release);
         }
         unknown = remove_empty(&shard, &unknown).await;
-        let stopping = async { _ = shard.0.phase.stopping.reach(1).await };
+        let stopping = async { _ = shard.phase.stopping.reach(1).await };
         future::or(stopping, shard.env().sleep_until(shard.env().now().after(every))).await;
     }
 }
@@ -99,7 +39,7 @@ async fn remove_damaged<E: NetEnv>(shard: &Shard<E>) -> bool {
     let (me, mut is_left) = (shard.options().me, false);
     let is_needless =
         |it: &Partition| it.isr.len() > 1 && it.isr.contains(&me) || !it.replicas.contains(&me);
-    for (dir, _) in shard.0.stores.usable() {
+    for (dir, _) in shard.stores.usable() {
         let found = copies(shard.env(), dir, |name| (damaged(name) == name).then_some(())).await;
         is_left |= found.is_err();
         for (id, ()) in found.into_iter().flatten() {
@@ -123,7 +63,7 @@ async fn remove_damaged<E: NetEnv>(shard: &Shard<E>) -> bool {
 async fn finish_removals<E: NetEnv>(shard: &Shard<E>) -> bool {
     let (me, mut is_unsure) = (shard.options().me, false);
     let (mut whole, mut partial) = (BTreeMap::new(), BTreeSet::new());
-    for (dir, _) in shard.0.stores.usable() {
+    for (dir, _) in shard.stores.usable() {
         let found = stored(shard.env(), dir).await;
         is_unsure |= found.is_err();
         let image = shard.image();
@@ -149,7 +89,7 @@ async fn finish_removals<E: NetEnv>(shard: &Shard<E>) -> bool {
         let each = ids.into_iter().map(|id| {
             let known = image.partition(id.topic, id.partition);
             if known.is_some_and(|it| !it.replicas.contains(&me)) {
-                shard.0.partitions.give_up(shard, id);
+                shard.partitions().give_up(id);
             }
         });
         each.collect()
@@ -165,7 +105,7 @@ async fn remove_empty<E: NetEnv>(
     before: &BTreeMap<TopicId, u64>,
 ) -> BTreeMap<TopicId, u64> {
     let mut unknown = BTreeMap::new();
-    for (data, _) in shard.0.stores.usable() {
+    for (data, _) in shard.stores.usable() {
         for entry in shard.env().list(data).await.into_iter().flatten() {
             let image = shard.image();
             let is_unknown = |id: &TopicId| {
@@ -190,22 +130,4 @@ async fn remove_empty<E: NetEnv>(
         }
     }
     unknown
-}
-
-#[cfg(test)]
-mod tests {
-    use engine::ids::PartitionIndex;
-
-    use super::*;
-
-    #[test]
-    fn a_copy_waits_once_and_no_other_keeps_it_waiting() {
-        let id = |index| TopicPartition { topic: TopicId::ZERO, partition: PartitionIndex(index) };
-        let stale = Stale::default();
-        assert_eq!([0, 0, 1, 0].map(|index| stale.add(id(index))), [true, true, false, false]);
-        assert_eq!(stale.next(), Some(id(0)));
-        stale.add(id(0));
-        assert_eq!([(); 3].map(|()| stale.next()), [Some(id(1)), Some(id(0)), None]);
-        assert!(stale.add(id(2)), "a worker has ended");
-    }
 }

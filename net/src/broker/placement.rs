@@ -93,3 +93,8 @@ impl Placement {
         (self.table[index % self.table.len()] + repeat + rotation) % self.shards
     }
 }
+
+/// The shard, of `count`, that owns a partition. Each call builds the table that a shard keeps.
+pub fn owner(of: TopicPartition, count: usize) -> usize {
+    Placement::new(count).owner(of)
+}

@@ -1,0 +1,184 @@
+//! The operator's settings, and the values that the shards derive from them.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use coordinator::cluster::{ClusterId, DirectoryId, Incarnation};
+use coordinator::controller::Loss;
+use engine::StoreOptions;
+use engine::config::{EngineLimits, LogOverrides};
+use engine::ids::BrokerId;
+use engine::journal;
+use engine::log::Bounds;
+use engine::store::IoMode;
+use nix::sys::resource::{Resource, getrlimit};
+use replication::config::ReplicationConfig;
+use security::Security;
+
+use crate::broker::admission::Pools;
+use crate::broker::admission::replica_rates::Throttle;
+use crate::broker::admission::share_session::ShareSessions;
+use crate::broker::log_dirs::{LogDir, LogDirs};
+use crate::broker::usage::Usage;
+use crate::config::store::StoreConfig;
+use crate::config::{BrokerConfig, Resolved, Shown};
+use crate::limits::sizing::Sizing;
+use crate::metrics::Metrics;
+
+/// The operator's settings, and the per-shard values derived from them. Constant for the life of
+/// the process.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// This broker.
+    pub me: BrokerId,
+    /// The first of its log directories, which also has its metadata.
+    pub data: PathBuf,
+    /// All of them.
+    pub dirs: Arc<LogDirs>,
+    /// Defaults for settings that a topic does not override.
+    pub log: LogOverrides,
+    /// Limits of each shard's engine.
+    pub limits: EngineLimits,
+    /// Limits of each log.
+    pub bounds: Bounds,
+    /// Requests of one connection that may wait for their responses.
+    pub requests_in_flight_max: usize,
+    /// The capacities that follow from the machine.
+    pub sizing: Sizing,
+    /// Most incremental fetch sessions of one shard.
+    pub fetch_sessions_max: usize,
+    /// Limits of each shard's journal.
+    pub journal: journal::Limits,
+    /// How often log maintenance runs.
+    pub maintain_every: Duration,
+    /// How often retention runs.
+    pub retain_every: Duration,
+    /// How often a shard looks for a log that is worth compacting.
+    pub compact_every: Duration,
+    /// How many shards are compacting an ordinary topic, a costly one, and an internal one. Shards take turns,
+    /// which bounds the memory for keys.
+    pub compacting: [Arc<AtomicUsize>; 3],
+    /// The coordinators of all shards load their logs in turns.
+    pub loads: coordinator::journal::Loads,
+    /// The mebibytes that the broker's leaders have above their high watermarks.
+    pub uncommitted_mib: Arc<AtomicU64>,
+    /// The cluster that the data directory belongs to.
+    pub cluster: ClusterId,
+    /// This node's place in a cluster of several nodes; `None`: it is the only node.
+    pub quorum: Option<QuorumOptions>,
+    /// How much the throttled replicas of this broker's leaders have been sent, on all shards.
+    pub throttle: Arc<Throttle>,
+    /// The shards' metrics.
+    pub metrics: Arc<Metrics>,
+    /// The certificates and SASL mechanisms of the listeners, and of links to other nodes.
+    pub security: Arc<Security>,
+    /// How much of their quotas the clients of all shards have used.
+    pub usage: Arc<Usage>,
+    /// The connections, producers and coordinator state of all shards.
+    pub pools: Arc<Pools>,
+    /// The sessions of share group members, on all shards.
+    pub share_sessions: Arc<Mutex<ShareSessions>>,
+    /// All of the operator's settings.
+    pub broker: BrokerConfig,
+    /// The same with names and sources, as DescribeConfigs shows it.
+    pub settings: Vec<Shown>,
+}
+
+/// This node's place in a cluster of several nodes.
+#[derive(Clone, Debug)]
+pub struct QuorumOptions {
+    /// The controllers, including this node if it votes: the id, and `host:port` of the controller
+    /// listener (`controller.quorum.voters`).
+    pub voters: Vec<(BrokerId, String)>,
+    /// Whether this node is one of them.
+    pub votes: bool,
+    /// The listener by which brokers fetch from each other (`inter.broker.listener.name`): only
+    /// there a client may be a replica.
+    pub peer_listener: String,
+    /// Which data directory this is, for life.
+    pub directory: DirectoryId,
+    /// The data that this broker may have lost when its last run ended.
+    pub lost: Loss,
+    /// This run of its process.
+    pub run: Incarnation,
+    /// The runs before it, as the directory says ([`coordinator::controller::Past::previous`]).
+    pub previous: Option<Vec<Incarnation>>,
+    /// Whether those runs used this very directory and are over.
+    pub succeeds: bool,
+    /// How often this broker sends the controller a heartbeat (`broker.heartbeat.interval.ms`).
+    pub heartbeat: Duration,
+    /// Replication settings.
+    pub replication: ReplicationConfig,
+}
+
+impl Options {
+    /// Derives the options for each of `shards` from the settings.
+    pub fn new(resolved: Resolved, cluster: ClusterId, shards: usize) -> Options {
+        let mut settings = resolved.described();
+        let mut broker = resolved.config;
+        let sizing = Sizing::new(&broker, shards, descriptors());
+        broker.shard_queued_bytes_max = sizing.request_bytes;
+        broker.engine.decompressed_bytes_max = sizing.decompressed_bytes as u64;
+        let cache_bytes = sizing.cache_bytes(&broker, &StoreConfig::of(&settings));
+        for shown in &mut settings {
+            let of_cache = (shown.name == "log.cache.bytes").then_some(cache_bytes);
+            if let Some(value) = sizing.value_of(shown.name).or(of_cache) {
+                shown.value = Some(value.to_string());
+            }
+        }
+        // Logs that are written to may take 6/16 of a shard's descriptors, and those that are read 1/16.
+        let (descriptors, bounds) = (descriptors() / shards, Bounds::default());
+        let old_files_max = bounds.old_files_max.min(descriptors / 16);
+        Options {
+            me: broker.node_id,
+            data: broker.data_dir.clone(),
+            dirs: Arc::new(LogDirs::new(vec![LogDir::new(&broker.data_dir, false)])),
+            log: broker.log.clone(),
+            limits: broker.engine,
+            bounds: Bounds { old_files_max, written_files_max: descriptors / 8 * 3, ..bounds },
+            requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
+            sizing,
+            fetch_sessions_max: broker.fetch_sessions_max.div_ceil(shards),
+            journal: journal::Limits::default(),
+            maintain_every: Duration::from_millis(broker.engine.checkpoint_ms),
+            retain_every: Duration::from_millis(broker.engine.retention_check_ms),
+            compact_every: Duration::from_millis(broker.engine.compaction_check_ms),
+            compacting: Default::default(),
+            loads: Default::default(),
+            uncommitted_mib: Arc::default(),
+            cluster,
+            quorum: None,
+            throttle: Arc::default(),
+            security: Arc::default(),
+            usage: Arc::default(),
+            pools: Arc::new(Pools::new(&sizing)),
+            metrics: Arc::new(Metrics::new(shards)),
+            share_sessions: Arc::default(),
+            broker,
+            settings,
+        }
+    }
+
+    /// The options for the stores of one of `count` shards, before its log directories divide them.
+    pub(super) fn store(&self, index: usize, count: usize) -> StoreOptions {
+        let (mut options, store) = (StoreOptions::default(), StoreConfig::of(&self.settings));
+        options.io_mode = if store.is_direct { IoMode::Direct } else { IoMode::Buffered };
+        options.cache_bytes = self.sizing.cache_bytes(&self.broker, &store) / count;
+        options.journal_bytes = store.journal_bytes;
+        (options.shard, options.journal, options.bounds) =
+            ((index, count), self.journal, self.bounds);
+        options
+    }
+}
+
+/// Requests of one connection that may wait for their responses. Clients send at most a handful
+/// (librdkafka up to 1,000 with acks, which then wait in the socket).
+const REQUESTS_IN_FLIGHT_MAX: usize = 64;
+
+/// The most files that the process may open.
+fn descriptors() -> usize {
+    let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
+    usize::try_from(limit).unwrap_or(usize::MAX)
+}

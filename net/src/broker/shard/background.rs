@@ -1,0 +1,96 @@
+//! Begins a shard's rounds over its logs, and removes deleted topics from all shards.
+
+use std::io;
+use std::path::Path;
+
+use coordinator::controller::Request;
+use engine::env::Queue;
+use engine::ids::TopicId;
+use futures_lite::future;
+
+use crate::broker::cleaner;
+use crate::broker::files::remove_files;
+use crate::broker::inventory;
+use crate::broker::log_dirs::topic_dir;
+use crate::broker::maintenance::{self, CHORES_EVERY_MIN};
+use crate::broker::shard::Shard;
+use crate::broker::strays;
+use crate::env::NetEnv;
+
+/// Begins the rounds of a shard.
+pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
+    maintenance::begin(shard.partitions());
+    if shard.index == 0 && shard.options().quorum.is_some() {
+        let every = shard.options().maintain_every.max(CHORES_EVERY_MIN);
+        shard.env().spawn(Queue::Background, strays::sweep(shard.clone(), every));
+    }
+    cleaner::begin(shard.partitions());
+}
+
+/// Most purged topics that the controller has not heard of. Until then they count against further deletions.
+const UNREPORTED_MAX: usize = 1_000;
+
+/// Removes the remains of deleted topics on all shards, and reports that to the controller. Runs on
+/// shard 0, whenever the image has topics to purge.
+pub(crate) async fn purge<E: NetEnv>(shard: Shard<E>) {
+    loop {
+        let image = shard.image();
+        let topics: Vec<TopicId> = image
+            .cluster()
+            .deleted_topics()
+            .filter(|(_, topic)| topic.holders.contains(&shard.options().me))
+            .map(|(id, _)| id)
+            .collect();
+        let next = image.offset().value() + 1;
+        drop(image);
+        for some in topics.chunks(UNREPORTED_MAX) {
+            for &topic in some {
+                purge_one(&shard, topic).await;
+            }
+            let broker = shard.options().me;
+            shard.control(Request::PurgedTopics { broker, topics: some.to_vec() }).await;
+        }
+        let changed = shard.metadata.image_offset.reach(next);
+        let stopping = shard.phase.stopping.reach(1);
+        let _ = future::or(changed, stopping).await;
+        if shard.phase.stopping.value() > 0 {
+            return;
+        }
+    }
+}
+
+async fn purge_one<E: NetEnv>(shard: &Shard<E>, topic: TopicId) {
+    let purge = async move |shard: &Shard<E>| shard.partitions().purge(topic).await;
+    let calls: Vec<_> = shard.others().map(|other| shard.call(other, purge)).collect();
+    purge(shard).await;
+    for call in calls {
+        call.answer().await;
+    }
+    for (data, _) in shard.stores.usable() {
+        remove_topic(shard, data, topic).await;
+    }
+}
+
+/// Removes the directory of a deleted topic with whatever partitions an earlier run left in it.
+async fn remove_topic<E: NetEnv>(shard: &Shard<E>, data: &Path, topic: TopicId) {
+    let dir = topic_dir(data, topic);
+    let removed = async {
+        shard.env().remove_if_there(&inventory::path(data, topic)).await?;
+        shard.env().remove_if_there(&inventory::extents_path(data, topic)).await?;
+        let entries = match shard.env().list(&dir).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            entries => entries?,
+        };
+        for entry in entries {
+            match entry.is_dir {
+                true => remove_files(shard.env(), &dir.join(entry.name)).await?,
+                false => shard.env().remove(&dir.join(entry.name)).await?,
+            }
+        }
+        shard.env().remove_dir(&dir).await?;
+        shard.env().sync_dir(data).await
+    };
+    if let Err(error) = removed.await {
+        tracing::warn!(dir = %dir.display(), %error, "cannot remove a deleted topic's directory");
+    }
+}
