@@ -89,7 +89,7 @@ impl Default for Limits {
             part_bytes: 16 << 20,
             batch_bytes_max: 512 << 10,
             waiting_bytes_max: 64 << 20,
-            linger: Duration::from_millis(2),
+            linger: Duration::from_millis(10),
             mutant: None,
         }
     }

@@ -26,6 +26,8 @@ mod invalid_text;
 mod late;
 #[path = "simulated/limits.rs"]
 mod limits;
+#[path = "simulated/lingering.rs"]
+mod lingering;
 #[path = "simulated/long_batches.rs"]
 mod long_batches;
 #[path = "simulated/owners.rs"]

@@ -2,6 +2,7 @@
 //! owns the partition.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::log::retention::DeleteError;
@@ -9,12 +10,16 @@ use engine::producers::ActiveProducer;
 use engine::time::Timestamp;
 use replication::{Isolation, Partition};
 
+use crate::broker::deadline::in_time;
 use crate::broker::moves::{self, Move};
 use crate::broker::partitions::{Partitions, Unavailable};
 use crate::broker::queues::Work;
 use crate::broker::read::Fault;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
+
+/// Longest wait of a request's queries for the device.
+const SYNC_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// A query about one partition, or a small operation on it.
 #[derive(Clone, Debug)]
@@ -144,6 +149,26 @@ impl Query {
             | Query::Move { id, .. }
             | Query::Producers(id) => *id,
         }
+    }
+}
+
+/// Lets queries by the high watermark see the records that were acknowledged with acks=1 before them. The journal
+/// lingers over those while nobody waits. A slow device delays all of `asks` once, by [`SYNC_WAIT_MAX`].
+pub(crate) async fn await_syncs<E: NetEnv>(partitions: &Partitions<E>, asks: &[Query]) {
+    let asks = asks.iter().filter(|ask| match ask {
+        Query::FindOffset { point, .. } => *point != Point::Earliest,
+        other => matches!(other, Query::DeleteBefore { .. }),
+    });
+    let unsynced = asks.filter_map(|ask| partitions.opened(ask.partition())).filter_map(|it| {
+        let (log, end) = (it.log(), it.log().end());
+        (log.durable_end() < end).then(|| {
+            log.hurry();
+            (log.durable(), end)
+        })
+    });
+    let until = partitions.cx.env().now().after(SYNC_WAIT_MAX);
+    for (durable, end) in Vec::from_iter(unsynced) {
+        in_time(&partitions.cx, Some(until), durable.reach(end.value())).await;
     }
 }
 

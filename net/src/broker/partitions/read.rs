@@ -136,6 +136,7 @@ pub struct Events {
 /// A partition that has had an event.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ready {
+    /// The partition.
     pub id: TopicPartition,
     /// The reader's own number for it. It stays the same for the life of the set.
     pub slot: u32,

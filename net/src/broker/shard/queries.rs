@@ -18,6 +18,7 @@ impl<E: NetEnv> Shard<E> {
     /// Queries partitions of any shard, one message per shard. Results are in query order.
     pub async fn ask(&self, asks: Vec<Query>) -> Vec<QueryResult> {
         let tell = async |shard: &Shard<E>, asks: Vec<Query>| {
+            query::await_syncs(shard.partitions(), &asks).await;
             let mut told = Vec::with_capacity(asks.len());
             for ask in asks {
                 told.push(query::tell(shard.partitions(), ask).await);
