@@ -21,10 +21,10 @@ pub(super) enum Work {
     Checkpoint,
 }
 
-/// The permits of each kind. They are few, because the journal's writes share the device. The reserve lets
-/// other groups pass one whose logs wait for space.
+/// The permits of each kind. They are few, because the journal's writes share the device. Flushes that overlap
+/// share one flush of the device's cache. The reserve lets other groups pass one whose logs wait for space.
 pub(super) fn semaphores() -> [FairSemaphore<u64>; 2] {
-    [FairSemaphore::new(4, 2), FairSemaphore::new(2, 1)]
+    [FairSemaphore::new(6, 2), FairSemaphore::new(2, 1)]
 }
 
 impl<E: Env> Inner<E> {
