@@ -12,7 +12,9 @@ use super::permits::Work;
 use super::{AppendError, Durability, Inner, Mutant, State};
 use crate::env::{Env, File, Queue};
 use crate::ids::Offset;
+use crate::mutants::is_active;
 use crate::segment::Segment;
+use crate::store::StoreMutant;
 use crate::wait::{Permit, Watch};
 
 /// How far a log has become durable, in which way. All are exclusive end offsets.
@@ -267,6 +269,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Flushes the dirty segments, then their names if one is new. Returns those that are closed.
+    /// Fails if anything else has failed on the device meanwhile.
     async fn flush_segments(
         &self,
         mark: Mark,
@@ -297,7 +300,8 @@ impl<E: Env> Inner<E> {
         if rolled {
             self.sync_names().await?;
         }
-        Ok(ended)
+        let failure = self.shared.disk.failed().filter(|_| !is_active(StoreMutant::TrustLateFlush));
+        failure.map_or(Ok(ended), |why| Err(io::Error::other(why)))
     }
 
     /// These segments have a successor and are on the device. A checkpoint records that, so any

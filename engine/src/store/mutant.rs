@@ -18,6 +18,8 @@ pub enum StoreMutant {
     ReuseUnannounced,
     /// A damaged frame before valid ones is not reported.
     DamageAsTorn,
+    /// A flush counts although the device has failed while it ran.
+    TrustLateFlush,
 }
 
 impl StoreMutant {

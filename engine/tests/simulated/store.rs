@@ -14,7 +14,7 @@ use engine::mutants;
 use engine::store::StoreLog;
 use engine::store::StoreMutant;
 use engine::{Store, StoreError, StoreOptions};
-use futures_lite::future::or;
+use futures_lite::future::{or, zip};
 
 const FIRST: &str = "/data/t/00000000000000000000.log";
 
@@ -335,6 +335,32 @@ fn padding_that_a_crash_has_left_in_a_closed_segment_is_cut() {
                     (found.is_ok(), len(&node, FIRST) == size),
                     (mutant.is_none(), mutant.is_none())
                 );
+            })
+        });
+    }
+}
+
+#[test]
+fn a_flush_that_ends_after_a_failure_of_its_device_counts_for_nothing() {
+    for mutant in [None, Some(StoreMutant::TrustLateFlush)] {
+        let sim = Sim::new(1);
+        let node = sim.node();
+        mutants::with(mutant, || {
+            live(&node, options(), async |env, store| {
+                let config = LogConfig { flush_messages: 1_000, ..LogConfig::default() };
+                let log = store.log_with("t", config).await.unwrap();
+                log.append([b"one"]).await.unwrap();
+                // The segment has the record, so the flush is all that is left.
+                sleep(env, 1).await;
+                node.disk().set_hang(true);
+                let failing = async {
+                    sleep(env, 1).await;
+                    store.shared().disk.fail("another log's flush has failed");
+                    node.disk().set_hang(false);
+                };
+                let (synced, ()) = zip(log.sync(), failing).await;
+                let counts = mutant.is_some();
+                assert_eq!((synced.is_ok(), log.log().synced().value()), (counts, counts.into()));
             })
         });
     }
