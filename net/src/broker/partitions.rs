@@ -57,6 +57,9 @@ pub(super) mod table;
 pub mod throttle;
 mod unopened;
 
+pub use crate::broker::shard::{strays, survey};
+pub use crate::broker::storage::log_dirs;
+
 use pending_moves::Moves;
 use recount::Recount;
 use stale::{Stale, is_spare};

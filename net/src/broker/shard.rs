@@ -1,5 +1,5 @@
 //! A shard: a whole broker for the partitions that it owns. It runs on one pinned core, without
-//! locks on its logs. It shares the immutable [`Image`], the mesh and its readers' ready sets with other shards.
+//! locks on its logs. It shares the immutable image of the cluster, the mesh and its readers' ready sets with other shards.
 //!
 //! Any shard takes any connection. A request for a partition of another shard costs one message
 //! there and one back, grouped by shard; its own partitions are function calls. [`calls`] travel over the
@@ -46,6 +46,7 @@ pub mod strays;
 pub mod survey;
 
 pub use crate::broker::context::{Control, QuorumStatus};
+pub use crate::broker::deadline;
 pub use crate::broker::options::{Options, QuorumOptions};
 pub use crate::broker::placement::owner;
 
@@ -69,7 +70,7 @@ impl<E: NetEnv> Deref for Shard<E> {
 /// A call on its lane.
 pub struct Call<E: NetEnv>(Box<Begin<E>>);
 type Begin<E> = dyn FnOnce(Shard<E>, Answering<E, Call<E>, Erased>) -> BoxedLocal<()> + Send;
-/// An answer on its lane. [`Reply`] and [`Awaited`] know its type.
+/// An answer on its lane. [`calls::Reply`] and [`calls::Awaited`] know its type.
 type Erased = Box<dyn Any + Send>;
 
 /// The mesh of this process.

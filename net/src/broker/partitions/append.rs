@@ -27,6 +27,7 @@ use smallvec::SmallVec;
 
 use crate::broker::context::ShardContext;
 use crate::broker::deadline::in_time;
+pub use crate::broker::forwarded::serve;
 use crate::broker::partitions::{Partitions, Unavailable};
 use crate::broker::producers;
 use crate::broker::queues::Work;

@@ -18,8 +18,8 @@ use engine::ids::TopicPartition;
 use futures_lite::future;
 
 use crate::broker::mesh::{self, Answering};
-use crate::broker::shard::{Call, Erased, Shard};
-pub use crate::broker::shard::{ShardEnds, ShardMesh};
+pub use crate::broker::shard::{Call, ShardEnds, ShardMesh};
+use crate::broker::shard::{Erased, Shard};
 use crate::env::NetEnv;
 use crate::limits::Tenant;
 
