@@ -1,5 +1,5 @@
 //! Reads partitions for Fetch on the shard that owns them: first from the cache, and then by
-//! [grants](crate::broker::admission::grants) from the files. The first read arms its reader's ready set for the
+//! grants (`admission::grants`) from the files. The first read arms its reader's ready set for the
 //! partition's next change.
 
 use std::rc::Rc;
