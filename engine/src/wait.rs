@@ -98,7 +98,7 @@ impl Watch {
 
     /// Waits until the number is at least `value`. A value reached before a close still counts.
     pub async fn reach(&self, value: u64) -> Result<(), Closed> {
-        let mut waiting = Waiting { watch: self, key: None };
+        let (mut waiting, mut given) = (Waiting { watch: self, key: None }, GivenWaker::default());
         // Not `move`: the closure would copy the two fields, and the guard would never learn its key.
         poll_fn(|cx| {
             let state = &waiting.watch.0;
@@ -108,11 +108,28 @@ impl Watch {
             if state.closed.get() {
                 return Poll::Ready(Err(Closed));
             }
-            let key = *waiting.key.get_or_insert_with(|| (value, waiting.watch.arrival()));
-            state.waiters.borrow_mut().register(key, cx.waker());
+            if given.replace(cx.waker()) {
+                let key = *waiting.key.get_or_insert_with(|| (value, waiting.watch.arrival()));
+                state.waiters.borrow_mut().register(key, cx.waker());
+            }
             Poll::Pending
         })
         .await
+    }
+}
+
+/// Identifies the waker that a future has left with its event, which must still hold it. A task polls all its
+/// futures whenever one of them is woken, and the others then need not find their entries.
+#[derive(Default)]
+pub(crate) struct GivenWaker(usize, usize);
+
+impl GivenWaker {
+    /// Notes `waker`, and returns whether it is another one.
+    #[inline]
+    pub fn replace(&mut self, waker: &Waker) -> bool {
+        let (data, vtable) = (waker.data().addr(), std::ptr::from_ref(waker.vtable()).addr());
+        let before = std::mem::replace(self, GivenWaker(data, vtable));
+        (before.0, before.1) != (data, vtable)
     }
 }
 

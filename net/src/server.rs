@@ -26,6 +26,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::net::Shutdown;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -266,7 +267,9 @@ impl<E: NetEnv> Connection<E> {
             let _ = self.left.reach(1).await;
             Err(io::ErrorKind::ConnectionAborted.into())
         };
-        self.unless_stopping(future::or(ended, handshake).boxed_local()).await?;
+        // One wait for all reads: every connection of the shard is in that watch's list.
+        let mut stopping = pin!(self.stopping());
+        unless(stopping.as_mut(), future::or(ended, handshake).boxed_local()).await?;
         loop {
             // Most clients ask for the API versions before they log in.
             let was_stranger = self.is_stranger.replace(authentication.is_stranger());
@@ -276,12 +279,13 @@ impl<E: NetEnv> Connection<E> {
             inbox.limit(authentication.frame_bytes_max(bytes_max));
             inbox.expect_bare_tokens(authentication.expects_bare_token());
             self.admit().await?;
-            let frame = self.next_frame(&mut inbox).await.map_err(|end| match end {
-                End::Frame(InboxError::TooLarge { len, .. }) if self.is_stranger.get() => {
-                    End::Stranger(len)
-                }
-                end => end,
-            })?;
+            let frame =
+                self.next_frame(&mut inbox, stopping.as_mut()).await.map_err(|end| match end {
+                    End::Frame(InboxError::TooLarge { len, .. }) if self.is_stranger.get() => {
+                        End::Stranger(len)
+                    }
+                    end => end,
+                })?;
             let frame = pipeline::with_valid_client_id(&authentication, frame);
             let Some(frame) = self.authenticate(&mut authentication, frame, &mut inbox).await?
             else {
@@ -353,7 +357,11 @@ impl<E: NetEnv> Connection<E> {
         Ok(())
     }
 
-    async fn next_frame(&self, inbox: &mut Inbox) -> Result<Frame, End> {
+    async fn next_frame(
+        &self,
+        inbox: &mut Inbox,
+        mut stopping: Pin<&mut impl Future<Output = End>>,
+    ) -> Result<Frame, End> {
         let (mut begun, mut overdraft) = (None, None);
         let frame = loop {
             if let Some(frame) = inbox.take()? {
@@ -370,7 +378,7 @@ impl<E: NetEnv> Connection<E> {
             }
             inbox.reuse(&self.shard.0.spare);
             self.receiving.step(!inbox.is_empty());
-            let read = self.unless_stopping(self.channel.receive(inbox)).await?;
+            let read = unless(stopping.as_mut(), self.channel.receive(inbox)).await?;
             self.receiving.step(false);
             if read == 0 {
                 return Err(if inbox.is_empty() { End::Closed } else { InboxError::Half.into() });
@@ -409,7 +417,7 @@ impl<E: NetEnv> Connection<E> {
             }
             Ok(None)
         };
-        let left = self.unless_stopping(async {
+        let left = unless(self.stopping(), async {
             let _ = self.left.reach(1).await;
             Err(io::ErrorKind::ConnectionAborted.into())
         });
@@ -425,16 +433,10 @@ impl<E: NetEnv> Connection<E> {
         fits
     }
 
-    /// Waits for `work`, unless the shard stops. The guard closes idle connections, so a read needs no timer.
-    async fn unless_stopping<T>(
-        &self,
-        work: impl Future<Output = io::Result<T>>,
-    ) -> Result<T, End> {
-        let stopping = async {
-            let _ = self.shard.phase.stopping.reach(1).await;
-            Err(End::Stopping)
-        };
-        future::or(async { Ok(work.await?) }, stopping).await
+    /// Waits until the shard stops. The guard closes idle connections, so a read needs no timer besides.
+    async fn stopping(&self) -> End {
+        let _ = self.shard.phase.stopping.reach(1).await;
+        End::Stopping
     }
 
     /// Whether the peer is a follower, or may be one and has not identified itself yet.
@@ -442,4 +444,12 @@ impl<E: NetEnv> Connection<E> {
         let is_new = self.started.value() == 0;
         self.follower.borrow().is_some() || (is_new && self.is_peer.get())
     }
+}
+
+/// Waits for `work`, unless the connection ends first.
+async fn unless<T>(
+    end: impl Future<Output = End>,
+    work: impl Future<Output = io::Result<T>>,
+) -> Result<T, End> {
+    future::or(async { Ok(work.await?) }, async { Err(end.await) }).await
 }

@@ -133,8 +133,8 @@ impl<F: Future + ?Sized> Tracked<F> {
         })
     }
 
-    /// Notes that the poll has begun, and gives the waker to poll with.
-    fn begin(&mut self, inner: &Waker) -> &Waker {
+    /// Notes that the poll has begun, and makes the waker to poll with.
+    fn begin(&mut self, inner: &Waker) {
         match &self.waker {
             None => drop(self.activity.runnable.fetch_sub(1, Ordering::Relaxed)),
             Some((task, _)) if task.inner.will_wake(inner) => task.leave(0),
@@ -146,17 +146,14 @@ impl<F: Future + ?Sized> Tracked<F> {
         let polls = self.activity.polls.load(Ordering::Relaxed);
         // Only the shard's own thread writes it.
         self.activity.polls.store(polls.wrapping_add(1), Ordering::Relaxed);
-        &self
-            .waker
-            .get_or_insert_with(|| {
-                let task = Arc::new(TaskWaker {
-                    activity: self.activity.clone(),
-                    inner: inner.clone(),
-                    state: AtomicU8::new(0),
-                });
-                (task.clone(), Waker::from(task))
-            })
-            .1
+        self.waker.get_or_insert_with(|| {
+            let task = Arc::new(TaskWaker {
+                activity: self.activity.clone(),
+                inner: inner.clone(),
+                state: AtomicU8::new(0),
+            });
+            (task.clone(), Waker::from(task))
+        });
     }
 }
 
@@ -165,10 +162,11 @@ impl<F: Future + ?Sized> Future for Tracked<F> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = &mut *self;
-        let waker = this.begin(cx.waker()).clone();
+        this.begin(cx.waker());
+        let (_, waker) = this.waker.as_ref().expect("the poll has begun");
         let fail_stop = this.activity.abort_on_panic.then_some(AbortOnPanic);
         this.activity.polling.store(true, Ordering::Relaxed);
-        let outcome = this.task.as_mut().poll(&mut Context::from_waker(&waker));
+        let outcome = this.task.as_mut().poll(&mut Context::from_waker(waker));
         this.activity.polling.store(false, Ordering::Relaxed);
         drop(fail_stop);
         outcome

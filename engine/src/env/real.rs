@@ -215,7 +215,7 @@ impl Env for RealEnv {
         match &self.0.tasks {
             _ if wait.is_zero() => {}
             Tasks::Epoll(timers) => timers.wait_on_epoll(at, move || since(origin)).await,
-            Tasks::Uring(reactor) => reactor.timers.wait(at, move || since(origin)).await,
+            Tasks::Uring(reactor) => reactor.timers.wait(at).await,
         }
     }
 

@@ -252,3 +252,32 @@ fn a_task_with_a_shared_turn_does_not_wait_behind_its_own_crowd() {
     let (with, without) = (pieces_beside(true), pieces_beside(false));
     assert!(4 * with < without, "{with} and {without}");
 }
+
+#[test]
+fn a_wait_that_moves_to_another_task_wakes_that_one() {
+    for runtime in [Runtime::Epoll, Runtime::Uring] {
+        let body = async |env: RealEnv| {
+            let (watch, at) = (Watch::new(0), env.now().after(Duration::from_millis(50)));
+            let mut waits: Vec<Pin<Box<dyn Future<Output = ()>>>> = vec![
+                Box::pin(async { watch.reach(1).await.unwrap() }),
+                Box::pin(env.sleep_until(at)),
+            ];
+            let mut elsewhere = std::task::Context::from_waker(std::task::Waker::noop());
+            waits.retain_mut(|wait| wait.as_mut().poll(&mut elsewhere).is_pending());
+            let (raising, raised) = (env.clone(), watch.clone());
+            env.spawn(Queue::Request, async move {
+                raising.sleep_until(raising.now().after(Duration::from_millis(1))).await;
+                raised.raise(1);
+            });
+            for wait in waits {
+                let lost = async {
+                    env.sleep_until(env.now().after(Duration::from_secs(30))).await;
+                    panic!("{runtime:?}: the wake-up went to the first task");
+                };
+                futures_lite::future::or(lost, wait).await;
+            }
+            assert!(env.now() >= at);
+        };
+        run(runtime, body).unwrap();
+    }
+}

@@ -13,6 +13,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use crate::time::Instant;
+use crate::wait::GivenWaker;
 
 /// Longest setting of the runtime's timer: it fires at least this often while any task waits.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
@@ -22,6 +23,8 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 pub(super) struct Timers {
     waiting: RefCell<BTreeMap<(Instant, u64), Waker>>,
     next: Cell<u64>,
+    /// The waits up to this time have been woken.
+    woken_until: Cell<Option<Instant>>,
     /// When the runtime's timer fires, if it is set. That may be earlier than any task needs.
     set: Cell<Option<Instant>>,
     /// Wakes the [`keep`], once it waits.
@@ -52,24 +55,23 @@ impl Timers {
         if !self.is_kept.replace(true) {
             drop(tokio::task::spawn_local(keep(Rc::downgrade(self), now)));
         }
-        self.wait(at, now).await;
+        self.wait(at).await;
     }
 
-    /// Waits until `at`. The event loop calls [`Timers::wake`].
-    pub(super) async fn wait(&self, at: Instant, now: impl Fn() -> Instant) {
+    /// Waits until the event loop calls [`Timers::wake`] at `at` or later.
+    pub(super) async fn wait(&self, at: Instant) {
         let number = self.next.get();
         self.next.set(number + 1);
         let waiting = Waiting { timers: self, key: (at, number) };
+        let mut given = GivenWaker::default();
         poll_fn(|cx| {
-            if now() >= at {
+            if self.woken_until.get() >= Some(at) {
                 return Poll::Ready(());
             }
-            let mut all = self.waiting.borrow_mut();
-            match all.get_mut(&waiting.key) {
-                Some(waker) => waker.clone_from(cx.waker()),
-                None => drop(all.insert(waiting.key, cx.waker().clone())),
+            if !given.replace(cx.waker()) {
+                return Poll::Pending;
             }
-            drop(all);
+            let _replaced = self.waiting.borrow_mut().insert(waiting.key, cx.waker().clone());
             if self.set.get().is_none_or(|set| at < set)
                 && let Some(keeper) = self.keeper.take()
             {
@@ -87,6 +89,7 @@ impl Timers {
 
     /// Wakes the tasks that are due, and returns the next deadline.
     pub(super) fn wake(&self, now: Instant) -> Option<Instant> {
+        self.woken_until.set(Some(now));
         loop {
             let mut all = self.waiting.borrow_mut();
             let first = all.first_entry()?;
