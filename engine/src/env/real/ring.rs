@@ -48,6 +48,8 @@ pub struct Ring {
     /// Set on each write to a file.
     write_flags: squeue::Flags,
     has_no_iowait: bool,
+    /// A receive can wait for bytes without trying first (Linux 5.19).
+    can_poll_first: bool,
     /// The last sleep took at least [`IOWAIT_MAX`].
     is_quiet: Cell<bool>,
 }
@@ -75,6 +77,7 @@ impl Ring {
         // Linux 6.1: completions are processed when the shard asks for them, and interrupt no task.
         let deferring =
             builder.clone().setup_single_issuer().setup_defer_taskrun().build(SUBMISSIONS);
+        let can_poll_first = deferring.is_ok();
         let uring = deferring.or_else(|_| builder.build(SUBMISSIONS))?;
         // Linux 5.15 has both calls. An older kernel keeps its defaults.
         let _ = uring.submitter().register_iowq_max_workers(&mut [WORKERS_MIN, 0]);
@@ -92,6 +95,7 @@ impl Ring {
         let features = unsafe { std::ptr::from_ref(uring.params()).cast::<u32>().add(5).read() };
         Ok(Ring {
             has_no_iowait: features & HAS_NO_IOWAIT != 0,
+            can_poll_first,
             is_quiet: Cell::new(true),
             uring: uring.into(),
             slots: RefCell::default(),
@@ -278,7 +282,10 @@ impl<T> Future for Op<'_, T> {
         if let Some(done) = self.take_completed() {
             return Poll::Ready(done);
         }
-        self.ring.slots.borrow_mut()[self.key] = Slot::InFlight(Some(cx.waker().clone()));
+        match &mut self.ring.slots.borrow_mut()[self.key] {
+            Slot::InFlight(Some(waker)) => waker.clone_from(cx.waker()),
+            slot => *slot = Slot::InFlight(Some(cx.waker().clone())),
+        }
         Poll::Pending
     }
 }

@@ -1,6 +1,6 @@
 //! A TCP socket whose receives and sends go through the shard's ring.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read};
 use std::net::{SocketAddr, TcpStream};
@@ -26,11 +26,18 @@ pub(super) struct RingSocket {
     pub stream: TcpStream,
     /// Bytes that arrived for a receive that was dropped.
     unclaimed: RefCell<VecDeque<u8>>,
+    /// The last receive got less than it had room for.
+    is_drained: Cell<bool>,
 }
 
 impl RingSocket {
     pub fn new(env: &RealEnv, stream: TcpStream) -> RingSocket {
-        RingSocket { env: env.clone(), stream, unclaimed: RefCell::default() }
+        RingSocket {
+            env: env.clone(),
+            stream,
+            unclaimed: RefCell::default(),
+            is_drained: Cell::new(false),
+        }
     }
 
     pub async fn connect(env: &RealEnv, to: SocketAddr) -> io::Result<RingSocket> {
@@ -67,10 +74,11 @@ impl RingSocket {
     pub async fn receive(&self, buffer: &mut Vec<u8>, range: Range<usize>) -> io::Result<usize> {
         if self.unclaimed.borrow().is_empty() {
             let keep = |bytes: &[u8]| self.unclaimed.borrow_mut().extend(bytes);
-            match self.ring().receive(self.stream.as_fd(), buffer, range.clone(), keep).await {
+            let (socket, is_drained) = (self.stream.as_fd(), self.is_drained.get());
+            match self.ring().receive_next(socket, buffer, range.clone(), is_drained, keep).await {
                 // An old kernel does not wait for a socket that does not block.
                 Err(error) if waits(&error) => {}
-                received => return received,
+                received => return received.inspect(|len| self.is_drained.set(*len < range.len())),
             }
         }
         self.read(&mut buffer[range]).await

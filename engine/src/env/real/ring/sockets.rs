@@ -12,6 +12,9 @@ use nix::poll::PollFlags;
 
 use super::{Op, Ring};
 
+/// `IORING_RECVSEND_POLL_FIRST`.
+const POLL_FIRST: u16 = 1;
+
 /// An operation that is aborted when it is dropped.
 struct Scoped<'r, T: 'static>(Op<'r, T>);
 
@@ -48,10 +51,24 @@ impl Ring {
         range: Range<usize>,
         on_abandoned: impl FnMut(&[u8]),
     ) -> io::Result<usize> {
+        self.receive_next(socket, buffer, range, false, on_abandoned).await
+    }
+
+    /// The same. If the previous receive has left the socket empty (`is_drained`), the kernel waits before it tries.
+    pub async fn receive_next(
+        &self,
+        socket: BorrowedFd<'_>,
+        buffer: &mut Vec<u8>,
+        range: Range<usize>,
+        is_drained: bool,
+        on_abandoned: impl FnMut(&[u8]),
+    ) -> io::Result<usize> {
         let start = range.start;
         let room = &mut buffer[range];
         let len = room.len().min(i32::MAX as usize) as u32;
-        let entry = opcode::Recv::new(Fd(socket.as_raw_fd()), room.as_mut_ptr(), len).build();
+        let entry = opcode::Recv::new(Fd(socket.as_raw_fd()), room.as_mut_ptr(), len);
+        let entry =
+            entry.ioprio(if is_drained && self.can_poll_first { POLL_FIRST } else { 0 }).build();
         // SAFETY: the operation owns the buffer.
         let op = unsafe { self.start(entry, std::mem::take(buffer)) };
         let mut receiving = Receiving { op, buffer, start, on_abandoned };
