@@ -9,16 +9,14 @@
 //! because Kafka's session epoch is too short. Details of [`FetchFault`]s that an error code cannot
 //! express go into the offsets beside it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::epochs::EpochEnd;
-use engine::ids::{
-    BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
-};
+use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use replication::messages::{AnswerPart, FetchAsk, FetchFault, FetchPart, Outcome, Position};
 use replication::role::PartitionEpoch;
 use replication::stream::Head;
+use smallvec::SmallVec;
 
 use crate::wire::fetch::{
     EpochEndOffset, FetchRequest, FetchResponse, ForgottenTopic, ReplicaState, RequestPartition,
@@ -35,30 +33,20 @@ pub const VERSION: i16 = 18;
 
 /// A request of a stream as a frame.
 pub fn encode_ask(ask: &FetchAsk, me: BrokerId, epoch: BrokerEpoch, number: i32) -> Encoded {
-    let mut topics: BTreeMap<TopicId, Vec<RequestPartition>> = BTreeMap::new();
-    for part in &ask.parts {
-        topics.entry(part.id.topic).or_default().push(request_part(ask, part));
-    }
-    let mut forgotten: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
-    for id in &ask.forgotten {
-        forgotten.entry(id.topic).or_default().push(id.partition.0);
-    }
-    let topics: Vec<_> = topics
-        .into_iter()
-        .map(|(topic_id, partitions)| RequestTopic {
-            topic_id,
-            partitions: partitions.into(),
+    let parts = SmallVec::<[_; 2]>::from_iter(ask.parts.iter().map(|it| request_part(ask, it)));
+    let (mut topics, mut rest) = (SmallVec::<[_; 1]>::new(), &parts[..]);
+    for of_topic in ask.parts.chunk_by(|one, next| one.id.topic == next.id.topic) {
+        let partitions = rest.split_off(..of_topic.len()).expect("each has its part").into();
+        topics.push(RequestTopic {
+            topic_id: of_topic[0].id.topic,
+            partitions,
             ..Default::default()
-        })
-        .collect();
-    let forgotten: Vec<_> = forgotten
-        .into_iter()
-        .map(|(topic_id, partitions)| ForgottenTopic {
-            topic_id,
-            partitions: partitions.into(),
-            ..Default::default()
-        })
-        .collect();
+        });
+    }
+    let forgotten = ask.forgotten.chunk_by(|one, next| one.topic == next.topic).map(|ids| {
+        let partitions = ids.iter().map(|id| id.partition.0).collect();
+        ForgottenTopic { topic_id: ids[0].topic, partitions, ..Default::default() }
+    });
     let request = FetchRequest {
         replica_state: ReplicaState { replica_id: me.0, replica_epoch: epoch.0 },
         max_wait_ms: i32::try_from(ask.wait_max.as_millis()).unwrap_or(i32::MAX),
@@ -67,8 +55,8 @@ pub fn encode_ask(ask: &FetchAsk, me: BrokerId, epoch: BrokerEpoch, number: i32)
         session_id: ask.session as i32,
         session_epoch: if ask.seq == 0 { 0 } else { 1 },
         stream_seq: ask.seq as i64,
-        topics: topics.into(),
-        forgotten_topics: forgotten.into(),
+        topics: topics[..].into(),
+        forgotten_topics: forgotten.collect(),
         ..Default::default()
     };
     encode_request(&request, VERSION, number, Some(crate::transport::link::CLIENT_ID))

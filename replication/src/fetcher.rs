@@ -200,6 +200,14 @@ impl Fetcher {
         })
     }
 
+    /// Whether a request is in flight, and no further one is due at any time before the next event.
+    pub fn is_idle(&self) -> bool {
+        !self.in_flight.is_empty()
+            && self.eager.is_empty()
+            && self.forgotten.is_empty()
+            && self.resting.is_empty()
+    }
+
     /// When [`Fetcher::next`] may return a request without any further event.
     pub fn deadline(&self) -> Option<Instant> {
         let rested = self.resting.first().map(|&(at, _)| at);

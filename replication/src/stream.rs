@@ -268,6 +268,9 @@ impl Stream {
     /// Skips cursors that a newer request positioned, since the follower waits for the newer response.
     pub fn reads(&self, seq: u64) -> Vec<Read> {
         let share = TOPIC_READS_MIN.max(self.cursors.len() / RESPONSES_PER_TOPIC_MAX);
+        if self.turns.len() <= share {
+            return self.turns.values().filter_map(|id| self.read(*id, seq)).collect();
+        }
         let (mut reads, mut topics) = (Vec::new(), BTreeMap::new());
         for id in self.turns.values() {
             let of_topic = topics.entry(id.topic).or_insert(0);

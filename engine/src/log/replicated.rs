@@ -6,6 +6,8 @@
 //! the batches follow the end, with a hole only where one is expected, and that epochs do not fall
 //! (Kafka's `UnifiedLog.appendAsFollower`).
 
+use smallvec::SmallVec;
+
 use super::holes::Holes;
 use super::{AppendError, Log};
 use crate::batch::{Checked, Stamp};
@@ -71,7 +73,7 @@ impl<E: Env> Log<E> {
             base_offset: batch.base_offset(),
             leader_epoch: batch.leader_epoch(),
         };
-        let batches: Vec<_> = batches.iter().map(|batch| (batch, stamp(batch))).collect();
+        let batches = SmallVec::<[_; 4]>::from_iter(batches.iter().map(|it| (it, stamp(it))));
         state.ends_transaction = state.config.holds_decisions;
         let put = self.0.put(state, &batches);
         state.ends_transaction = false;

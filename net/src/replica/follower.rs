@@ -137,6 +137,13 @@ impl<E: NetEnv> Upstream<E> {
         self.wake.raise(self.wake.value() + 1);
     }
 
+    /// Most responses leave nothing to send until their batches are durable.
+    fn woken_if_due(&self) {
+        if !self.fetcher.borrow().is_idle() {
+            self.woken();
+        }
+    }
+
     fn is_stopping(&self) -> bool {
         self.shard.phase.stopping.value() > 0
     }
@@ -247,28 +254,31 @@ impl<E: NetEnv> Upstream<E> {
     async fn hear(&self, mut receiving: Receiving<E>) -> Result<(), LinkError> {
         loop {
             let answer = self.answer(&mut receiving).await?;
-            let due = self.sent.borrow_mut().pop_front();
-            let Some(Sent { number, session, seq, .. }) = due else {
-                return Err(LinkError::Closed);
-            };
-            answer.expect(number)?;
-            let response: FetchResponse<'_> = answer.decode(VERSION)?;
-            if response.error_code != ErrorCode::None {
-                let why = format!("{:?}", response.error_code);
-                return Err(LinkError::Io(std::io::Error::other(why)));
-            }
-            let parts = decode_answer(&response);
-            let deliveries = self.fetcher.borrow_mut().on_answer(session, seq, parts);
-            let deliveries =
-                deliveries.map_err(|error| LinkError::Io(std::io::Error::other(error)))?;
-            // The next request continues where this response ends, before the response is applied.
-            self.woken();
-            self.carrying.set(true);
-            self.carry_all_out(&deliveries).await;
-            self.carrying.set(false);
-            self.woken();
-            self.wait_for_journals(&deliveries).await;
+            self.apply(&answer).await?;
+            answer.leave_to(&self.shard.0.spare);
         }
+    }
+
+    async fn apply(&self, answer: &ResponseFrame) -> Result<(), LinkError> {
+        let due = self.sent.borrow_mut().pop_front();
+        let Sent { number, session, seq, .. } = due.ok_or(LinkError::Closed)?;
+        answer.expect(number)?;
+        let response: FetchResponse<'_> = answer.decode(VERSION)?;
+        if response.error_code != ErrorCode::None {
+            let why = format!("{:?}", response.error_code);
+            return Err(LinkError::Io(std::io::Error::other(why)));
+        }
+        let parts = decode_answer(&response);
+        let deliveries = self.fetcher.borrow_mut().on_answer(session, seq, parts);
+        let deliveries = deliveries.map_err(|error| LinkError::Io(std::io::Error::other(error)))?;
+        // The next request continues where this response ends, before the response is applied.
+        self.woken_if_due();
+        self.carrying.set(true);
+        self.carry_all_out(&deliveries).await;
+        self.carrying.set(false);
+        self.woken_if_due();
+        self.wait_for_journals(&deliveries).await;
+        Ok(())
     }
 
     /// The network may be faster than the devices of these partitions, and each batch that waits takes memory.
@@ -287,7 +297,7 @@ impl<E: NetEnv> Upstream<E> {
         let env = self.shard.env();
         let within = self.shard.options().broker.replication.fetch_wait_max + LATE;
         loop {
-            let silent = match receiving.next(within).await {
+            let silent = match receiving.next_reusing(&self.shard.0.spare, within).await {
                 Err(error @ LinkError::TimedOut(_)) => error,
                 answer => return answer,
             };
@@ -301,6 +311,10 @@ impl<E: NetEnv> Upstream<E> {
     /// Applies one response completely before the next is read, which keeps each partition's order.
     /// Partitions that wait for the device wait concurrently.
     async fn carry_all_out(&self, deliveries: &[Delivery<&[u8]>]) {
+        if let [only] = deliveries {
+            self.carry_out(only).await;
+            return self.shard.env().turn().await;
+        }
         let mut waiting = Vec::new();
         for delivery in deliveries {
             let mut one = Box::pin(self.carry_out(delivery));

@@ -25,6 +25,7 @@ use futures_lite::future;
 use replication::leader::LogMatch;
 use replication::messages::{FetchFault, FetchPart, Outcome, ReplicaFetch};
 use replication::stream::{Head, Read, Stream};
+use smallvec::SmallVec;
 
 use super::reads::{Batches, Limits, ReadOne, read_all};
 use super::{VERSION, decode_ask, encode_part};
@@ -272,7 +273,10 @@ impl<E: NetEnv> ReplicaRequest<E> {
         let reads = session.stream.borrow().reads(seq);
         let (bytes_max, partition_bytes_max) = (self.bytes_max, session.partition_bytes_max.get());
         let limits = Limits { replica: session.follower, bytes_max, partition_bytes_max };
-        let found = read_all(shard, session.ready_set(shard), limits, reads).await;
+        let found = match reads.is_empty() {
+            true => Vec::new(),
+            false => read_all(shard, session.ready_set(shard), limits, reads).await,
+        };
         let mut parts = Vec::with_capacity(found.len());
         // A granted read gives at least one batch. Batches that find the response full wait for the next one. So do
         // very long ones: two of them would exceed what a response may have, at each attempt.
@@ -325,23 +329,24 @@ impl<E: NetEnv> ReplicaRequest<E> {
 
     fn encode(&self, mut parts: Vec<Part>) -> Outgoing {
         parts.sort_by_key(|part| part.id);
-        let mut topics: Vec<ResponseTopic<'_>> = Vec::new();
         let mut records = Vec::with_capacity(parts.iter().map(|part| part.pieces.len()).sum());
-        let mut rest = parts.into_iter().peekable();
-        while let Some(topic) = rest.peek().map(|part| part.id.topic) {
-            let mut partitions = Vec::new();
-            while let Some(part) = rest.next_if(|part| part.id.topic == topic) {
-                let slot = records.len() as u32;
-                let Part { id, head, outcome, pieces } = part;
-                partitions.push(encode_part(id, head, &outcome, slot));
-                records.extend(pieces);
-            }
-            let partitions = partitions.into();
-            topics.push(ResponseTopic { topic_id: topic, partitions, ..Default::default() });
+        let partitions = SmallVec::<[_; 2]>::from_iter(parts.iter_mut().map(|part| {
+            let slot = records.len() as u32;
+            records.extend(std::mem::take(&mut part.pieces));
+            encode_part(part.id, part.head, &part.outcome, slot)
+        }));
+        let (mut topics, mut rest) = (SmallVec::<[_; 1]>::new(), &partitions[..]);
+        for of_topic in parts.chunk_by(|one, next| one.id.topic == next.id.topic) {
+            let partitions = rest.split_off(..of_topic.len()).expect("each has its part").into();
+            topics.push(ResponseTopic {
+                topic_id: of_topic[0].id.topic,
+                partitions,
+                ..Default::default()
+            });
         }
         let response = FetchResponse {
             session_id: self.session.id,
-            topics: topics.into(),
+            topics: topics[..].into(),
             ..Default::default()
         };
         encode_response(&response, VERSION, self.correlation_id).with_pieces(records)

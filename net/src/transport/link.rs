@@ -19,7 +19,7 @@ use crate::limits::Tenant;
 use crate::transport::channel::Channel;
 use crate::transport::dial::connect_any;
 use crate::transport::frame::Frame;
-use crate::transport::inbox::{Inbox, InboxError};
+use crate::transport::inbox::{Inbox, InboxError, Spare};
 use crate::wire::sasl::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
@@ -166,7 +166,9 @@ impl<E: NetEnv> Link<E> {
     ) -> Result<ResponseFrame, LinkError> {
         let env = self.env.clone();
         let number = in_time(&env, within, self.send(request, version)).await?;
-        let frame = read_unless_silent(&env, &self.stream, &mut self.inbox, within).await?;
+        let frame =
+            read_unless_silent(&env, &self.stream, &mut self.inbox, &Spare::default(), within)
+                .await?;
         frame.expect(number)?;
         Ok(frame)
     }
@@ -260,7 +262,16 @@ impl<E: NetEnv> Receiving<E> {
     /// Receives the next response, however long it takes. Gives up after a silence of `within`, and
     /// may then be called again. A large response over a slow line does not count as silence.
     pub async fn next(&mut self, within: Duration) -> Result<ResponseFrame, LinkError> {
-        read_unless_silent(&self.env, &self.stream, &mut self.inbox, within).await
+        self.next_reusing(&Spare::default(), within).await
+    }
+
+    /// The same into the buffer that `spare` keeps, if that fits.
+    pub(crate) async fn next_reusing(
+        &mut self,
+        spare: &Spare,
+        within: Duration,
+    ) -> Result<ResponseFrame, LinkError> {
+        read_unless_silent(&self.env, &self.stream, &mut self.inbox, spare, within).await
     }
 }
 
@@ -268,12 +279,14 @@ async fn read_unless_silent<E: NetEnv>(
     env: &E,
     stream: &Channel<E>,
     inbox: &mut Inbox,
+    spare: &Spare,
     within: Duration,
 ) -> Result<ResponseFrame, LinkError> {
     loop {
         if let Some(frame) = inbox.take()? {
             return Ok(ResponseFrame(frame));
         }
+        inbox.reuse(spare);
         let read = in_time(env, within, async { Ok(stream.receive(inbox).await?) }).await?;
         if read == 0 {
             return Err(LinkError::Closed);
@@ -304,6 +317,11 @@ impl ResponseFrame {
     pub fn expect(&self, number: i32) -> Result<(), LinkError> {
         let got = self.0.first_chunk().map_or(-1, |bytes| i32::from_be_bytes(*bytes));
         if got == number { Ok(()) } else { Err(LinkError::OutOfOrder { got, expected: number }) }
+    }
+
+    /// Drops it, and offers its buffer for the next frame.
+    pub(crate) fn leave_to(self, spare: &Spare) {
+        spare.keep(self.0);
     }
 
     /// See [`Frame::buffer`].

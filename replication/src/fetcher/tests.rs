@@ -139,3 +139,31 @@ fn a_stream_with_nothing_to_follow_waits_for_nothing() {
     assert_eq!(fetcher.deadline(), Some(at(7_000)));
     assert_eq!((fetcher.next(at(6_999)), fetcher.deadline()), (None, Some(at(7_000))));
 }
+
+#[test]
+fn an_idle_fetcher_has_no_request_at_any_time() {
+    let random = engine::env::sim::Sim::new(1).workload(0);
+    let (mut fetcher, mut due, mut idle) = (Fetcher::new(5, config()), VecDeque::new(), 0);
+    for step in 0..10_000 {
+        let (partition, now) = (random.below(3) as i32, at(step));
+        match random.below(30) {
+            0 => fetcher.place(standing(partition, step, step)),
+            1 => fetcher.place_at(standing(partition, step, step), at(step + 5)),
+            2 => fetcher.remove(id(partition)),
+            3 if random.below(20) == 0 => {
+                fetcher.on_lost(now);
+                due.clear();
+            }
+            4..8 => fetcher.on_progress(standing(partition, step, step)),
+            8..16 if let Some((session, seq)) = due.pop_front() => {
+                fetcher.on_answer(session, seq, vec![answer(partition)]).unwrap();
+            }
+            _ => due.extend(fetcher.next(now).map(|ask| (ask.session, ask.seq))),
+        }
+        if fetcher.is_idle() {
+            assert_eq!((fetcher.deadline(), fetcher.clone().next(at(step + 60_000))), (None, None));
+            idle += 1;
+        }
+    }
+    assert!(idle > 1_000, "{idle}");
+}
