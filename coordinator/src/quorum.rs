@@ -64,6 +64,7 @@ pub mod since;
 mod snapshots;
 mod status;
 mod storage;
+mod ticks;
 pub mod types;
 mod wire;
 
@@ -329,6 +330,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             snapshots: snapshots.clone(),
             is_full: Cell::new(false),
             incoming: RefCell::default(),
+            heard_at: Watch::new(0),
         };
         let quorum = Quorum(Rc::new(Inner {
             env: env.clone(),
@@ -351,6 +353,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         }));
         quorum.begin().await?;
         env.spawn(Queue::Background, quorum.clone().keep_short());
+        env.spawn(Queue::Replication, quorum.clone().pace());
         env.spawn(Queue::Request, quorum.0.world.within(quorum.clone().greet_all()));
         Ok((quorum, *opened))
     }
@@ -552,29 +555,23 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     }
 
     /// Takes a snapshot when the log has grown enough, and purges entries that two snapshots cover.
-    /// No clock ticks while this node leads only itself, and only a voter stands for election.
+    /// Only a voter stands for election.
     async fn keep_short(self) {
         let inner = &self.0;
         let mut metrics = inner.raft.metrics();
-        let (mut taken, mut ticks) = (metrics.borrow_and_update().snapshot, true);
+        let mut taken = metrics.borrow_and_update().snapshot;
         loop {
-            let (snapshot, ended, alone) = {
+            let (snapshot, ended) = {
                 let metrics = metrics.borrow_and_update();
                 let membership = metrics.membership_config.membership();
                 // Until its removal is committed, a voter may be the only one that can be elected.
                 let committed = inner.state.membership();
                 let votes = self.votes_in(membership) || self.votes_in(committed.membership());
                 inner.raft.runtime_config().elect(votes);
-                let nodes = membership.nodes().count();
-                let alone = metrics.state.is_leader() && nodes == 1;
-                (metrics.snapshot, metrics.running_state.is_err(), alone)
+                (metrics.snapshot, metrics.running_state.is_err())
             };
             if ended || inner.ended.is_closed() {
                 return;
-            }
-            if ticks == alone {
-                ticks = !alone;
-                inner.raft.runtime_config().tick(ticks);
             }
             if snapshot != taken {
                 taken = snapshot;

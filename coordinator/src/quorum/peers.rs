@@ -113,6 +113,11 @@ impl<E: Env> Peers<E> {
         }))
     }
 
+    /// The time on this node.
+    pub fn now(&self) -> Instant {
+        self.0.env.now()
+    }
+
     /// Whether this node has anything of a quorum's log.
     pub fn has_log(&self) -> bool {
         let (log, state) = (&self.0.log, &self.0.state);

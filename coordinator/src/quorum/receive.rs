@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use engine::env::{Env, Trouble};
 use engine::ids::BrokerId;
+use engine::wait::Watch;
 use openraft::errors::RaftError;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
@@ -32,6 +33,8 @@ pub(super) struct Receiving<E: Env, S: Memory> {
     pub is_full: Cell<bool>,
     /// The snapshot that is coming in, piece by piece.
     pub incoming: RefCell<Option<Incoming>>,
+    /// When the last heartbeat or entry that was accepted arrived, in nanoseconds.
+    pub heard_at: Watch,
 }
 
 /// The part of a snapshot received so far.
@@ -45,6 +48,7 @@ pub(super) struct Incoming {
 impl<E: Env, S: Memory> Receiving<E, S> {
     /// The response to a message. Never fails: a refusal is a response too.
     pub async fn receive(&self, message: &[u8]) -> Vec<u8> {
+        let arrived_at = self.peers.now();
         let body = match AskV1::decode(message) {
             Err(error) => ReplyBodyV1::Refused(RefusalV1::Unreadable(error.to_string())),
             Ok(ask) => match self.peers.admit(&ask).await {
@@ -56,6 +60,9 @@ impl<E: Env, S: Memory> Receiving<E, S> {
                 Ok(Ok(())) => self.answer(ask).await.unwrap_or_else(ReplyBodyV1::Refused),
             },
         };
+        if body == ReplyBodyV1::Appended {
+            self.heard_at.raise(arrived_at.nanos());
+        }
         let is_short = body == ReplyBodyV1::Appended && self.log.room().await == Room::Short;
         let mut reply = self.peers.reply(body).encode();
         reply.extend(is_short.then_some(SHORT_OF_SPACE));

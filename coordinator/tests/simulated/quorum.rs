@@ -53,6 +53,26 @@ fn three_agree() {
     cluster.settle();
 }
 
+/// A follower's clock stands still while it hears the leader.
+#[test]
+fn an_election_follows_the_lease_and_one_timeout() {
+    let mut took = Vec::from_iter((0..21).map(|seed| {
+        let cluster = Cluster::new(seed, 3, None);
+        cluster.heal();
+        cluster.settle();
+        cluster.sim.run_for(Duration::from_secs(1));
+        cluster.within(Duration::from_secs(5), "somebody leads", || cluster.leader().is_some());
+        let (at, begun) = (cluster.leader().unwrap(), cluster.sim.now());
+        cluster.cut_off(at);
+        let is_replaced = || cluster.leader().is_some_and(|leader| leader != at);
+        cluster.within(Duration::from_secs(5), "another leads", is_replaced);
+        cluster.sim.now().since(begun)
+    }));
+    took.sort();
+    // The lease is 200 ms, and the timeout at most as long. A vote and an entry take their flushes.
+    assert!(took[took.len() / 2] <= Duration::from_millis(500), "{took:?}");
+}
+
 /// One run with repeated short power cuts, on one node or on all at once. It exposes state that was
 /// acknowledged but not stored.
 fn storm(seed: u64, voters: usize, mutant: Option<Mutant>) {
