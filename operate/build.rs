@@ -1,0 +1,49 @@
+//! Has the linker put the functions of `hot-functions.txt` side by side in a release build. A shard that wakes for one
+//! request finds the processor's caches cold, and pays for each page of code that it touches.
+//!
+//! The list only affects speed: a name that matches nothing is ignored. `scripts/hot-functions` renews it.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs, io};
+
+const LIST: &str = "hot-functions.txt";
+
+fn main() -> io::Result<()> {
+    println!("cargo::rerun-if-changed={LIST}");
+    let flags = env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
+    // A profile gives the linker a better order.
+    if env::var("PROFILE").as_deref() != Ok("release") || flags.contains("profile-") {
+        return Ok(());
+    }
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets it"));
+    let script = out.join("hot.ld");
+    fs::write(&script, linker_script(&fs::read_to_string(LIST)?))?;
+    let argument = format!("-T{}", script.display());
+    if links_with(&argument, &flags, &out)? {
+        println!("cargo::rustc-link-arg-bins={argument}");
+    }
+    Ok(())
+}
+
+/// Each function has a section for its code, and perhaps one for its jump tables.
+fn linker_script(list: &str) -> String {
+    let section = |kind: &str| {
+        let names = list.lines().filter(|line| !line.starts_with('#'));
+        let inputs: String = names.map(|name| format!("*({kind}.{name})\n")).collect();
+        format!("SECTIONS {{ {kind}.hot : {{\n{inputs}}} }} INSERT BEFORE {kind};\n")
+    };
+    section(".text") + &section(".rodata")
+}
+
+/// Whether an empty program links with this argument. mold and gold refuse such a script.
+fn links_with(argument: &str, flags: &str, out: &Path) -> io::Result<bool> {
+    let source = out.join("probe.rs");
+    fs::write(&source, "fn main() {}")?;
+    let mut rustc = Command::new(env::var_os("RUSTC").expect("Cargo sets it"));
+    rustc.arg(source).arg("--out-dir").arg(out).arg(format!("-Clink-arg={argument}"));
+    rustc.args(env::var("TARGET").map(|target| format!("--target={target}")));
+    rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
+    rustc.args(flags.split('\x1f').filter(|flag| !flag.is_empty()));
+    Ok(rustc.output()?.status.success())
+}
