@@ -1,10 +1,11 @@
 //! One shard's share of a device. Each log directory has threads and permits of its own, so a
 //! stalled one holds nothing that the others need. The shards divide the permits.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::fs::File;
 use std::io;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::sys::statfs::{self, FsType};
@@ -13,6 +14,7 @@ use nix::sys::statvfs::fstatvfs;
 use super::space_of;
 use crate::env::Space;
 use crate::env::pool::Pool;
+use crate::time::Instant;
 use crate::wait::Turns;
 
 /// Most operations of one kind that a shard runs at a time. Each takes a thread, or a worker of the kernel. Flushes that
@@ -41,6 +43,10 @@ pub(super) struct Device {
     pub threads: Arc<Pool>,
     at_once: u64,
     pub writes: Turns,
+    /// Each write with such a permit holds a clone.
+    pub writing: Rc<()>,
+    /// Until then its queue counts as having room, because a synced write has just passed.
+    pub room_until: Cell<Instant>,
     pub flushes: Turns,
     pub reads: Turns,
     /// Calls on names and lengths.
@@ -68,6 +74,8 @@ impl Device {
             threads,
             at_once,
             writes: Turns::new(at_once),
+            writing: Rc::default(),
+            room_until: Cell::new(Instant::ZERO),
             flushes: Turns::new(at_once),
             reads: Turns::new(at_once),
             metadata: Turns::new(at_once),
@@ -80,6 +88,11 @@ impl Device {
     /// The most workers of the shard's ring that this device can occupy.
     pub fn workers_max(&self) -> u32 {
         3 * self.at_once as u32 + UNPERMITTED_MAX
+    }
+
+    /// Whether the caller's write is the only one with a permit, and the first since the queue has had room.
+    pub fn take_room(&self, now: Instant) -> bool {
+        now < self.room_until.replace(Instant::ZERO) && Rc::strong_count(&self.writing) <= 2
     }
 
     /// Runs a call on names or lengths on one of the device's threads.

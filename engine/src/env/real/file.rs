@@ -31,6 +31,8 @@ const DETOUR: Duration = Duration::from_secs(5);
 /// fifth of a request's CPU time. A shard with one device therefore submits a synced write itself if the previous
 /// one began within this time and has completed: the queue has just had room.
 const INLINE_WITHIN: Duration = Duration::from_millis(20);
+/// After such a write it also submits one other of up to so many bytes, if no further one is in flight.
+const INLINE_BYTES_MAX: usize = 512 << 10;
 
 /// Write-backs that a shard starts on a device at a time. Further bytes wait for the next step.
 const WRITE_BACKS_MAX: usize = 2;
@@ -126,9 +128,15 @@ impl RealFile {
         let is_detoured = self.detour_until.get().is_some_and(|until| now < until);
         if let Some(ring) = env.ring().filter(|_| !is_detoured) {
             let has_neighbours = env.0.volumes.borrow().len() > 1;
-            let has_had_room = now < self.inline_until.replace(now.after(INLINE_WITHIN));
-            let is_inline = has_had_room && !has_neighbours && flags == libc::RWF_DSYNC;
-            let may_sleep = self.is_direct.get() && !is_inline;
+            let is_synced = flags == libc::RWF_DSYNC;
+            let has_had_room = match is_synced {
+                true => now < self.inline_until.replace(now.after(INLINE_WITHIN)),
+                false => {
+                    let len: usize = parts.iter().map(|part| part.len()).sum();
+                    len <= INLINE_BYTES_MAX && self.device.take_room(now)
+                }
+            };
+            let may_sleep = self.is_direct.get() && (has_neighbours || !has_had_room);
             let target = (self.file.clone(), permit.take());
             let mut op = ring.write(target, parts, skip, pos, flags, may_sleep);
             let overdue = async {
@@ -147,6 +155,9 @@ impl RealFile {
                         op.await
                     }
                 };
+            if is_synced && has_had_room {
+                self.device.room_until.set(now.after(INLINE_WITHIN));
+            }
             if !written.as_ref().is_err_and(has_not_run) {
                 return Ok((written?, parts));
             }
@@ -257,7 +268,7 @@ impl env::File for RealFile {
     }
 
     async fn write_some(&self, parts: Vec<Slice>, pos: u64) -> io::Result<(usize, Vec<Slice>)> {
-        let permit = self.device.writes.take().await;
+        let (permit, _counted) = (self.device.writes.take().await, self.device.writing.clone());
         let (written, parts) =
             self.write_once(parts, 0, pos, 0, Some(permit)).await.map_err(counted)?;
         self.on_written(pos..pos + written as u64);
