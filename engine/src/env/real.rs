@@ -194,6 +194,7 @@ impl RealEnv {
 impl Env for RealEnv {
     type File = RealFile;
 
+    #[inline]
     fn now(&self) -> Instant {
         since(self.0.startup.origin)
     }
@@ -335,8 +336,15 @@ fn kernel() -> (u32, u32) {
 }
 
 /// The time since the zero of the clock.
-fn since(origin: std::time::Instant) -> Instant {
-    Instant::from_nanos(u64::try_from(origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
+fn since(origin: Instant) -> Instant {
+    Instant::from_nanos(monotonic().nanos().saturating_sub(origin.nanos()))
+}
+
+/// The system's monotonic clock. `std::time::Instant` reads the same one, through three more calls.
+#[inline]
+fn monotonic() -> Instant {
+    let now = nix::time::ClockId::CLOCK_MONOTONIC.now().expect("Linux has this clock");
+    Instant::from_nanos(now.tv_sec() as u64 * 1_000_000_000 + now.tv_nsec() as u64)
 }
 
 /// A time of the system in Kafka's milliseconds.

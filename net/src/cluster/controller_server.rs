@@ -173,7 +173,7 @@ impl<E: NetEnv> Server<E> {
                 if let Some(frame) = inbox.take().map_err(|error| error.to_string())? {
                     break frame;
                 }
-                match self.before(deadline, channel.read(inbox.room())).await? {
+                match self.before(deadline, channel.receive(&mut inbox)).await? {
                     0 => return Ok(()),
                     count => inbox.filled(count),
                 }

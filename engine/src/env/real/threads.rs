@@ -99,7 +99,7 @@ pub(super) struct Startup {
     pub index: usize,
     pub shards: usize,
     /// Zero of the monotonic clock, the same in every shard of a start.
-    pub origin: std::time::Instant,
+    pub origin: crate::time::Instant,
     pub activity: Arc<Activity>,
 }
 
@@ -141,7 +141,7 @@ where
     Fut: Future<Output = T> + 'static,
     T: Send + 'static,
 {
-    let (origin, shards, body) = (std::time::Instant::now(), ends.len(), Arc::new(body));
+    let (origin, shards, body) = (super::monotonic(), ends.len(), Arc::new(body));
     let pools = pools(shards)?;
     let (ready_tx, ready_rx) = mpsc::channel();
     let mut running = Shards { threads: Vec::new(), activities: Vec::new() };
@@ -195,7 +195,7 @@ pub fn run<Fut: Future>(
     let options = ShardOptions { runtime, abort_on_panic: false, ..ShardOptions::default() };
     let pools = pools(1)?;
     let (executor, _) = make(&options, 0)?;
-    let origin = std::time::Instant::now();
+    let origin = super::monotonic();
     let startup = Startup { pools, index: 0, shards: 1, origin, activity: Activity::new(false) };
     Ok(executor.run(startup, body))
 }

@@ -31,6 +31,7 @@ use super::threads::Startup;
 use super::timers::Timers;
 use super::{ShardOptions, since};
 use crate::env::remote::RemoteWakes;
+use crate::time::Instant;
 use crate::wait::Watch;
 
 /// While tasks keep waking each other, their operations are submitted at least this often. It is
@@ -108,7 +109,7 @@ impl Reactor {
         if self.has_ended.get() { Poll::Pending } else { task.poll(cx) }
     }
 
-    async fn drive(self: Rc<Self>, origin: std::time::Instant) {
+    async fn drive(self: Rc<Self>, origin: Instant) {
         let mut event = self.ring.await_event(self.remote.event.clone());
         let mut entered_at = since(origin);
         while !self.has_ended.get() {
