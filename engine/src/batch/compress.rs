@@ -51,7 +51,8 @@ pub(super) struct Inflate<'a> {
     /// The bytes of `window` that were decompressed and not taken yet.
     from: usize,
     to: usize,
-    taken: u64,
+    /// The bytes of the earlier windows.
+    passed: u64,
     /// How many more bytes may come out.
     left: u64,
 }
@@ -81,7 +82,7 @@ impl<'a> Inflate<'a> {
             Codec::Zstd => Decoder::Zstd(ZstdReader::new(bytes).ok_or(RecordFault::Undecodable)?),
         };
         let window = Window::take();
-        Ok(Inflate { decoder, window, from: 0, to: 0, taken: 0, left: out_bytes_max })
+        Ok(Inflate { decoder, window, from: 0, to: 0, passed: 0, left: out_bytes_max })
     }
 
     /// How many more bytes may come out: none where there were more than allowed.
@@ -105,6 +106,7 @@ impl<'a> Inflate<'a> {
     }
 
     /// Decompresses the next window; false at the end.
+    #[inline(never)]
     fn fill(&mut self) -> Result<bool, RecordFault> {
         let read = match &mut self.decoder {
             Decoder::Gzip(decoder) => match decoder.read(&mut self.window) {
@@ -127,6 +129,7 @@ impl<'a> Inflate<'a> {
                 if left.is_none() {
                     return Err(RecordFault::Bomb);
                 }
+                self.passed += self.to as u64;
                 (self.from, self.to) = (0, count);
                 Ok(count > 0)
             }
@@ -241,7 +244,6 @@ impl Source for Inflate<'_> {
         }
         let byte = self.window[self.from];
         self.from += 1;
-        self.taken += 1;
         Ok(byte)
     }
 
@@ -253,7 +255,6 @@ impl Source for Inflate<'_> {
             self.from += here;
             left -= here;
             if left == 0 {
-                self.taken += count as u64;
                 return Ok(());
             }
             if !self.fill()? {
@@ -263,7 +264,7 @@ impl Source for Inflate<'_> {
     }
 
     fn position(&self) -> u64 {
-        self.taken
+        self.passed + self.from as u64
     }
 
     fn at_end(&mut self) -> Result<bool, RecordFault> {

@@ -76,17 +76,28 @@ pub(super) trait Source {
     fn at_end(&mut self) -> Result<bool, RecordFault>;
 
     /// A zigzag number of up to 64 bits.
-    #[inline]
+    #[inline(always)]
     fn varlong(&mut self) -> Result<i64, RecordFault> {
-        let mut value = 0u64;
-        for shift in (0..70).step_by(7) {
+        let mut value = u64::from(self.byte()?);
+        if value >= 0x80 {
+            value = value & 0x7f | u64::from(self.byte()?) << 7;
+            if value >= 0x4000 {
+                value = self.long_number(value & 0x3fff)?;
+            }
+        }
+        Ok((value >> 1) as i64 ^ -((value & 1) as i64))
+    }
+
+    /// The rest of a number whose first two bytes gave `value`.
+    fn long_number(&mut self, mut value: u64) -> Result<u64, RecordFault> {
+        for shift in (14..70).step_by(7) {
             let byte = self.byte()?;
             if shift == 63 && byte > 1 {
                 return Err(RecordFault::Number);
             }
             value |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
-                return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
+                return Ok(value);
             }
         }
         Err(RecordFault::Number)
@@ -99,7 +110,7 @@ pub(super) trait Source {
     }
 
     /// Passes over a key, value or header value; says whether there is one (null is length -1).
-    #[inline]
+    #[inline(always)]
     fn skip_nullable(&mut self) -> Result<bool, RecordFault> {
         match self.varint()? {
             -1 => Ok(false),
@@ -256,4 +267,21 @@ fn step<S: Source>(source: &mut S, index: u32, base: Timestamp) -> Result<Entry,
         has_key,
         bytes: length as u32,
     })
+}
+
+#[test]
+fn numbers_of_each_length_come_back() {
+    let around = |bit: u32| [-1, 0, 1].map(|step| (1i64 << bit).wrapping_add(step));
+    for number in (0..64).flat_map(around).flat_map(|it| [it, it.wrapping_neg()]) {
+        let (mut left, mut bytes) = (((number << 1) ^ (number >> 63)) as u64, Vec::new());
+        while left >= 0x80 {
+            bytes.push(left as u8 | 0x80);
+            left >>= 7;
+        }
+        assert_eq!(Cursor::new(&bytes).varlong(), Err(RecordFault::End));
+        bytes.extend([left as u8, 0xff]);
+        let mut cursor = Cursor::new(&bytes);
+        assert_eq!((cursor.varlong(), cursor.rest()), (Ok(number), &[0xff][..]));
+    }
+    assert_eq!(Cursor::new(&[0xff; 11]).varlong(), Err(RecordFault::Number));
 }
