@@ -26,6 +26,8 @@ const GATHERED_BYTES_MIN: u64 = 64 << 10;
 /// So many logs are written for their age within one [delay](super::WriteBehind::delay). With more logs, each waits
 /// longer and writes more.
 const AGED_WRITES_PER_DELAY: u32 = 10;
+/// With a long delay, more are: one after each such pause.
+const AGED_PAUSE_MAX: Duration = Duration::from_millis(20);
 
 pub(crate) struct Writeback<E: Env> {
     env: E,
@@ -125,7 +127,7 @@ async fn write_aged<E: Env>(env: E, list: Rc<Deferred<E>>, delay: Duration) {
         let (now, mut until) = (env.now(), since.after(delay));
         if until <= now {
             log.start_writing();
-            until = now.after(delay / AGED_WRITES_PER_DELAY);
+            until = now.after(AGED_PAUSE_MAX.min(delay / AGED_WRITES_PER_DELAY));
         }
         drop(log);
         env.sleep_until(until).await;

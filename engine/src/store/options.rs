@@ -1,6 +1,7 @@
 //! The settings of a store, and the sizes that follow from them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Usage;
 use crate::env::{BLOCK_ALIGN, Space};
@@ -12,6 +13,8 @@ const VOLUME_SHARE: u64 = 16;
 /// A store chooses the size of its journal's parts between these two. The smaller holds the largest usual batch.
 const PART_BYTES_MIN: u64 = 2 << 20;
 const PART_BYTES_MAX: u64 = 8 << 20;
+/// How long a quiet log defers its write. Each write costs about as much processor time as a request.
+const WRITE_DELAY: Duration = Duration::from_secs(2);
 
 /// How segments are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,7 +59,7 @@ impl Default for StoreOptions {
             volume: Arc::default(),
             journal: Limits::default(),
             bounds: Bounds::default(),
-            write_behind: WriteBehind::default(),
+            write_behind: WriteBehind { delay: WRITE_DELAY, ..WriteBehind::default() },
         }
     }
 }
