@@ -20,7 +20,7 @@ use super::Place;
 use super::frame::Kind;
 use super::header::{RETRY_PAUSE, insist};
 use super::wal::Wal;
-use crate::env::memory::Pages;
+use crate::env::memory::{HUGE_PAGE_BYTES, Pages};
 use crate::env::{Env, File, Open, Slice, Trouble};
 use crate::log::{Mark, ROOMY_BYTES};
 use crate::time::Instant;
@@ -353,7 +353,10 @@ async fn zero<E: Env>(
     range: Range<u64>,
     is_wanted: impl Fn() -> bool,
 ) -> io::Result<u64> {
-    let zeros = Slice::from(Pages::new((range.end - range.start).min(ZEROS_BYTES) as usize)?);
+    // A huge page that is never written takes no memory, and is one segment for the device.
+    let len = range.end - range.start;
+    let zeros = if len > ZEROS_BYTES { HUGE_PAGE_BYTES } else { len as usize };
+    let zeros = Slice::from(Pages::new(zeros)?);
     let mut pos = range.start;
     while pos < range.end && !is_wanted() {
         let len = (range.end - pos).min(ZEROS_BYTES);

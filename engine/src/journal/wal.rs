@@ -27,8 +27,8 @@ use crate::wait::{Gate, Watch};
 const FRAME_BYTES_MAX: u64 = 4 << 20;
 /// A frame's memory begins with so many bytes, and grows fourfold.
 const FRAME_BYTES_MIN: usize = 64 << 10;
-/// A frame of this many bytes stops lingering.
-const LINGER_BYTES_MAX: usize = 128 << 10;
+/// A frame of this many bytes stops lingering, so that one more usual batch fits its second size of memory.
+const LINGER_BYTES_MAX: usize = 224 << 10;
 /// Frames whose memory is kept: one is filled while another one is written.
 const SPARE_FRAMES_MAX: usize = 2;
 

@@ -151,6 +151,12 @@ impl<E: Env> Inner<E> {
         })
     }
 
+    /// Whether later batches could bypass the journal only because these `len` bytes linger in it.
+    pub(super) fn is_nearly_bulk(&self, state: &State<E>, len: usize) -> bool {
+        let bulk_bytes = self.shared.write_behind.map_or(u64::MAX, |it| it.bulk_bytes);
+        state.put_bytes - state.synced_bytes + len as u64 >= bulk_bytes / 3 * 2
+    }
+
     /// Copies batches of `len` bytes to the tail of the active segment, all or none.
     pub(super) fn enqueue<'b>(
         &self,

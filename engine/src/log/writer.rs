@@ -166,6 +166,9 @@ impl<E: Env> Inner<E> {
             let (mark, parts) = (state.mark_after(end, len), std::iter::once(before).chain(own));
             journal.put(Kind::Synced, place, (at, mark), before.len() + len, parts)
         });
+        if is_journaled && self.is_nearly_bulk(state, len) {
+            journal.inspect(|(journal, _)| journal.hurry());
+        }
         if !is_journaled {
             let is_overtaken = self.shared.bounds.has(Mutant::JournalOvertakesBulk);
             state.reached.on_loose(if is_overtaken { Offset::MAX } else { state.end }, end);

@@ -256,6 +256,47 @@ fn unsynced_appends_take_one_write_for_all_logs_and_do_not_wait_for_the_device()
 }
 
 #[test]
+fn quiet_logs_write_their_segments_after_two_seconds_at_fifty_a_second() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    live(&node, options(), async |env, store| {
+        let mut logs = Vec::new();
+        for name in 0..100 {
+            logs.push(store.log(&name.to_string()).await.unwrap());
+        }
+        for log in &logs {
+            log.append([b"trickle"]).await.unwrap();
+        }
+        let mut written = Vec::new();
+        for _ in 0..5 {
+            sleep(env, 1).await;
+            let files = files_with(&node, b"trickle");
+            written.push(files.iter().filter(|path| path.ends_with(".log")).count());
+        }
+        assert!(matches!(written[..], [0, 0..=5, 40..=55, 90..=100, 100]), "{written:?}");
+    });
+}
+
+#[test]
+fn a_log_ends_the_lingering_before_its_batches_would_bypass_the_journal() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let mut options = options();
+    (options.journal.part_bytes, options.journal.linger) = (1 << 20, Duration::from_secs(10));
+    live(&node, options, async |env, store| {
+        let logs = [store.log("one").await.unwrap(), store.log("two").await.unwrap()];
+        let synced_after = async |log: &StoreLog<SimEnv>, bytes| {
+            log.append([vec![1; bytes]]).await.unwrap();
+            sleep(env, 1).await;
+            log.log().synced().value()
+        };
+        assert_eq!(synced_after(&logs[0], 80_000).await, 0);
+        assert_eq!(synced_after(&logs[1], 80_000).await, 0);
+        assert_eq!(synced_after(&logs[1], 60_000).await, 2);
+    });
+}
+
+#[test]
 fn a_lack_of_space_or_threads_fails_no_device() {
     let kinds = [OpKind::Write, OpKind::Put, OpKind::Allocate, OpKind::Create, OpKind::Open];
     let faults = kinds.into_iter().flat_map(|kind| [Fault::enospc(kind), Fault::ecanceled(kind)]);
@@ -288,7 +329,7 @@ fn a_busy_log_reserves_space_and_gives_it_back() {
         let config = LogConfig { segment_bytes: 3 << 20, ..LogConfig::default() };
         let log = store.log_with("t", config).await.unwrap();
         write(&log, b"quiet").await;
-        sleep(env, 1).await;
+        sleep(env, 3).await;
         assert_eq!(len(&node, FIRST), 4_096);
         for _ in 0..6 {
             write(&log, &[1; 200_000]).await;
@@ -351,7 +392,7 @@ fn a_flush_that_ends_after_a_failure_of_its_device_counts_for_nothing() {
                 let log = store.log_with("t", config).await.unwrap();
                 log.append([b"one"]).await.unwrap();
                 // The segment has the record, so the flush is all that is left.
-                sleep(env, 1).await;
+                sleep(env, 3).await;
                 node.disk().set_hang(true);
                 let failing = async {
                     sleep(env, 1).await;
