@@ -43,7 +43,7 @@ pub(super) struct Device {
     pub threads: Arc<Pool>,
     at_once: u64,
     pub writes: Turns,
-    /// Each write with such a permit holds a clone.
+    /// Each direct write with such a permit holds a clone.
     pub writing: Rc<()>,
     /// Until then its queue counts as having room, because a synced write has just passed.
     pub room_until: Cell<Instant>,
@@ -90,7 +90,7 @@ impl Device {
         3 * self.at_once as u32 + UNPERMITTED_MAX
     }
 
-    /// Whether the caller's write is the only one with a permit, and the first since the queue has had room.
+    /// Whether the caller's is the only direct write with a permit, and the first since the queue has had room.
     pub fn take_room(&self, now: Instant) -> bool {
         now < self.room_until.replace(Instant::ZERO) && Rc::strong_count(&self.writing) <= 2
     }

@@ -133,7 +133,7 @@ impl RealFile {
                 true => now < self.inline_until.replace(now.after(INLINE_WITHIN)),
                 false => {
                     let len: usize = parts.iter().map(|part| part.len()).sum();
-                    len <= INLINE_BYTES_MAX && self.device.take_room(now)
+                    self.is_direct.get() && len <= INLINE_BYTES_MAX && self.device.take_room(now)
                 }
             };
             let may_sleep = self.is_direct.get() && (has_neighbours || !has_had_room);
@@ -268,7 +268,8 @@ impl env::File for RealFile {
     }
 
     async fn write_some(&self, parts: Vec<Slice>, pos: u64) -> io::Result<(usize, Vec<Slice>)> {
-        let (permit, _counted) = (self.device.writes.take().await, self.device.writing.clone());
+        let permit = self.device.writes.take().await;
+        let _counted = self.is_direct.get().then(|| self.device.writing.clone());
         let (written, parts) =
             self.write_once(parts, 0, pos, 0, Some(permit)).await.map_err(counted)?;
         self.on_written(pos..pos + written as u64);
