@@ -116,7 +116,13 @@ impl Extents {
         }
         // The log of a deleted topic has no extent, so the topic's file is not created again.
         let Some(extent) = self.changed(log) else { return Ok(()) };
-        let file = inventory::open_or_create(env, &inventory::extents_path(data, id.topic)).await?;
+        let path = inventory::extents_path(data, id.topic);
+        let file = match env.open_file(&path, Open::Write).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !log.is_retired() => {
+                inventory::open_or_create(env, &path).await?
+            }
+            opened => opened?,
+        };
         file.write_synced(encode(extent), position(id)).await?;
         if !log.is_retired() {
             self.stored.borrow_mut().insert(id, extent);
