@@ -46,6 +46,8 @@ pub struct ReadySet<E: NetEnv> {
     armed: Disarm<E>,
     /// The [`relay`] on each other shard.
     relays: RefCell<BTreeMap<usize, Awaited<E, ()>>>,
+    /// Wakes the reader when its shard stops.
+    _stopping: Subscription,
 }
 
 /// The owners' end.
@@ -129,7 +131,10 @@ impl<E: NetEnv> ReadySet<E> {
             wakers: BTreeMap::new(),
         });
         let watcher = Arc::new(Watcher { home: shard.index, number, state });
-        ReadySet { armed: Disarm { shard: shard.clone(), watcher }, relays: RefCell::default() }
+        let mut _stopping = Subscription::default();
+        let _ = _stopping.renew(shard.phase.stopping.clone(), 1, &Waker::from(watcher.clone()));
+        let armed = Disarm { shard: shard.clone(), watcher };
+        ReadySet { armed, relays: RefCell::default(), _stopping }
     }
 
     /// The end for a read on the shard `owner`.
@@ -175,10 +180,10 @@ impl<E: NetEnv> ReadySet<E> {
             return None;
         }
         let woken = |state: &mut State<E>| {
-            matches!(state.reader, Reader::Awake | Reader::Served(_)).then_some(())
+            let has_event = matches!(state.reader, Reader::Awake | Reader::Served(_));
+            (has_event || shard.phase.stopping.value() > 0).then_some(())
         };
-        let stopping = async { _ = shard.phase.stopping.reach(1).await };
-        future::or(watcher.until(watcher.home, woken), future::or(stopping, over)).await;
+        future::or(watcher.until(watcher.home, woken), over).await;
         let served = watcher.until(watcher.home, State::unpark).await?;
         Some(*served.downcast().expect("it is the result of this read"))
     }
@@ -259,6 +264,12 @@ impl<E: NetEnv> Watcher<E> {
     fn wake_on(&self, here: usize) {
         let waker = self.lock().wakers.remove(&here);
         waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl<E: NetEnv> Wake for Watcher<E> {
+    fn wake(self: Arc<Self>) {
+        self.wake_on(self.home);
     }
 }
 
