@@ -1,9 +1,9 @@
 //! The binary `ringbolt`.
 
-/// Blocks of the log are large and short-lived; glibc gives such memory back to the kernel and
-/// takes it again page by page.
+use operate::allocator::Allocator;
+
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator::new();
 
 fn main() -> std::process::ExitCode {
     security::java_options::export_krb5_conf();
