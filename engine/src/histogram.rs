@@ -43,6 +43,7 @@ pub fn raise(counter: &AtomicU64, by: u64) {
     counter.store(counter.load(Ordering::Relaxed).wrapping_add(by), Ordering::Relaxed);
 }
 
+#[inline]
 fn bucket(micros: u64) -> usize {
     if micros < 4 {
         return micros as usize;

@@ -33,6 +33,7 @@ impl Activity {
     }
 
     /// Tasks that were woken (or just spawned) and have not been polled since.
+    #[inline]
     pub fn runnable(&self) -> u64 {
         self.runnable.load(Ordering::Relaxed)
     }

@@ -25,6 +25,7 @@ use std::time::Duration;
 use futures_lite::future::yield_now;
 
 use super::{RealEnv, TURN_BUDGET, Tasks};
+use crate::env::activity::Tracked;
 use crate::env::{Env, Queue};
 use crate::time::Instant;
 use crate::wait::Claims;
@@ -91,7 +92,7 @@ pub(super) fn set_group(group: u64) {
 }
 
 /// Polls `task` when it is its turn. The task must swallow wake-ups until its next poll, as a
-/// [`Tracked`](crate::env::activity::Tracked) does: only the line wakes a task that waits in it.
+/// [`Tracked`] does: only the line wakes a task that waits in it.
 pub(super) fn watched(
     env: RealEnv,
     queue: Queue,
@@ -155,8 +156,9 @@ impl Line {
     fn enter(&self, env: &RealEnv, place: Place, task: Waker) {
         self.waiting.borrow_mut().entry(place).or_default().push_back(task);
         if !self.is_moving.replace(true) {
-            let env = env.clone();
-            env.clone().launch(async move { env.0.line.release(&env).await });
+            let (its_env, activity) = (env.clone(), env.activity().clone());
+            let release = async move { its_env.0.line.release(&its_env).await };
+            env.launch(Tracked::new(activity, Box::pin(release)));
         }
     }
 

@@ -1,9 +1,8 @@
 //! A shard's event loop on io_uring: glommio's executor over one [`Ring`].
 //!
 //! ```text
-//!  run queue:  task  task  driver  task  driver  driver
-//!                                                  └ no task ran since its last poll:
-//!                                                    submit, and sleep in the ring
+//!  run queue:  task  task  driver  task  driver
+//!                                          └ no task is ready: submit, and sleep in the ring
 //! ```
 //! glommio's own reactor has three rings, and takes about twice the CPU time for a request. So the
 //! executor never gets to park: the *driver* is a task that is always runnable, and sleeps in the
@@ -30,6 +29,7 @@ use super::ring::Ring;
 use super::threads::Startup;
 use super::timers::Timers;
 use super::{ShardOptions, since};
+use crate::env::activity::Activity;
 use crate::env::remote::RemoteWakes;
 use crate::time::Instant;
 use crate::wait::Watch;
@@ -87,7 +87,7 @@ impl Reactor {
     ) -> F::Output {
         startup.activity.route_wakes(self.remote.clone());
         executor.run(async {
-            enqueue(self.clone().drive(startup.origin));
+            enqueue(self.clone().drive(startup.origin, startup.activity.clone()));
             let mut body = pin!(body);
             let outcome = poll_fn(|cx| self.poll_task(body.as_mut(), cx)).await;
             self.has_ended.set(true);
@@ -96,6 +96,10 @@ impl Reactor {
     }
 
     pub fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
+        // The executor may be gone: one of its dropped tasks can take a completion that starts another.
+        if self.has_ended.get() {
+            return;
+        }
         let reactor = self.clone();
         enqueue(async move {
             let mut task = pin!(task);
@@ -109,11 +113,16 @@ impl Reactor {
         if self.has_ended.get() { Poll::Pending } else { task.poll(cx) }
     }
 
-    async fn drive(self: Rc<Self>, origin: Instant) {
+    async fn drive(self: Rc<Self>, origin: Instant, activity: Arc<Activity>) {
         let mut event = self.ring.await_event(self.remote.event.clone());
         let mut entered_at = since(origin);
         while !self.has_ended.get() {
-            let is_idle = !self.has_polled.take();
+            // Before each sleep: a task that drops a socket operation takes completions, too.
+            if Pin::new(&mut event).poll(&mut Context::from_waker(Waker::noop())).is_ready() {
+                event = self.ring.await_event(self.remote.event.clone());
+            }
+            // The count includes tasks that wait in line, or whose wake-up is on its way from another thread.
+            let is_idle = !self.has_polled.take() || activity.runnable() == 0;
             let now = since(origin);
             if is_idle || now.since(entered_at) >= SUBMIT_EVERY {
                 let is_awaited = self.turns.is_awaited();
@@ -127,11 +136,6 @@ impl Reactor {
                 self.remote.deliver();
                 self.timers.wake(entered_at);
                 self.turns.raise(self.turns.value() + 1);
-            }
-            // Also without a turn: a task that drops a socket operation takes completions, too.
-            if Pin::new(&mut event).poll(&mut Context::from_waker(Waker::noop())).is_ready() {
-                event = self.ring.await_event(self.remote.event.clone());
-                self.has_polled.set(true);
             }
             yield_now().await;
         }
@@ -160,4 +164,21 @@ pub fn os_error<T>(error: GlommioError<T>) -> io::Error {
         GlommioError::EnhancedIoError { source, .. } => source,
         other => io::Error::from(other),
     }
+}
+
+#[test]
+fn another_thread_wakes_a_shard_whose_task_has_taken_the_last_wake_up() {
+    use crate::env::Env;
+    const TIMEOUT: Duration = Duration::from_secs(30);
+    let body = async |env: super::RealEnv| {
+        let super::Tasks::Uring(reactor) = &env.0.tasks else { unreachable!() };
+        env.sleep_until(env.now().after(Duration::from_millis(1))).await;
+        reactor.remote.event.write(1).unwrap();
+        while reactor.ring.enter(None) == 0 {}
+        let until = env.now().after(TIMEOUT);
+        let work = env.apart(|| std::thread::sleep(Duration::from_millis(50)));
+        futures_lite::future::or(work, env.sleep_until(until)).await;
+        assert!(env.now() < until);
+    };
+    super::run(super::Runtime::Uring, body).unwrap();
 }
