@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
+use nix::libc;
 use nix::sys::statvfs::{Statvfs, statvfs};
 
 use super::activity::{Activity, Tracked};
@@ -35,7 +36,7 @@ pub mod uring;
 use device::{Device, Mount};
 pub use file::{DEVICES, Devices, RealFile};
 use line::Line;
-pub use ring::Ring;
+pub use ring::{Posted, Ring};
 use threads::Startup;
 pub use threads::{ShardOptions, Shards, StartError, run, start_shards};
 use timers::Timers;
@@ -336,15 +337,22 @@ fn kernel() -> (u32, u32) {
 }
 
 /// The time since the zero of the clock.
+#[inline]
 fn since(origin: Instant) -> Instant {
     Instant::from_nanos(monotonic().nanos().saturating_sub(origin.nanos()))
 }
 
 /// The system's monotonic clock. `std::time::Instant` reads the same one, through three more calls.
 #[inline]
+#[allow(unsafe_code)]
 fn monotonic() -> Instant {
-    let now = nix::time::ClockId::CLOCK_MONOTONIC.now().expect("Linux has this clock");
-    Instant::from_nanos(now.tv_sec() as u64 * 1_000_000_000 + now.tv_nsec() as u64)
+    // SAFETY: zeros are a time, and the call writes only that. Linux always has this clock.
+    let now = unsafe {
+        let mut now: libc::timespec = std::mem::zeroed();
+        libc::clock_gettime(libc::CLOCK_MONOTONIC, &mut now);
+        now
+    };
+    Instant::from_nanos(now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64)
 }
 
 /// A time of the system in Kafka's milliseconds.

@@ -16,12 +16,18 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use io_uring::types::{SubmitArgs, Timespec};
-use io_uring::{EnterFlags, IoUring, opcode, squeue};
+use io_uring::{IoUring, opcode, squeue};
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, ppoll};
 
+mod entrance;
 mod files;
+mod posts;
 mod sockets;
+
+use entrance::Entrance;
+pub use posts::Posted;
+use posts::{POSTED_SLEEP_MAX, Unawaited};
 
 /// A turn that starts more operations than this submits them in several calls.
 const SUBMISSIONS: u32 = 256;
@@ -41,6 +47,7 @@ const UNOBSERVED: u64 = u64::MAX;
 
 /// The ring of one shard.
 pub struct Ring {
+    entrance: Entrance,
     uring: RefCell<IoUring>,
     /// Indexed by `user_data`.
     slots: RefCell<Vec<Slot>>,
@@ -52,6 +59,8 @@ pub struct Ring {
     can_poll_first: bool,
     /// The last sleep took at least [`IOWAIT_MAX`].
     is_quiet: Cell<bool>,
+    /// The queued [posts](Ring::post) whose completions do not end the next sleep.
+    posts: Cell<u32>,
 }
 
 enum Slot {
@@ -60,6 +69,8 @@ enum Slot {
     Completed(i32),
     /// In flight, with the resources of a future that was dropped.
     Orphaned(#[expect(dead_code, reason = "only kept alive")] Box<dyn Any>),
+    /// In flight, and never had a future.
+    Posted(Box<dyn Unawaited>),
 }
 
 /// An operation in the ring. Yields the kernel's result, and its resources back.
@@ -97,6 +108,8 @@ impl Ring {
             has_no_iowait: features & HAS_NO_IOWAIT != 0,
             can_poll_first,
             is_quiet: Cell::new(true),
+            posts: Cell::new(0),
+            entrance: Entrance::new(uring.as_raw_fd()),
             uring: uring.into(),
             slots: RefCell::default(),
             free: RefCell::default(),
@@ -115,16 +128,20 @@ impl Ring {
     /// All memory that `entry` names stays valid until the completion. Heap memory that `resources`
     /// owns does.
     unsafe fn start<T>(&self, entry: squeue::Entry, resources: T) -> Op<'_, T> {
+        let key = self.occupy(Slot::InFlight(None));
+        // SAFETY: by the caller.
+        unsafe { self.push(&entry.user_data(key as u64)) };
+        Op { ring: self, key, resources: Some(resources) }
+    }
+
+    fn occupy(&self, slot: Slot) -> usize {
         let mut slots = self.slots.borrow_mut();
         let key = self.free.borrow_mut().pop().unwrap_or_else(|| {
             slots.push(Slot::Free);
             slots.len() - 1
         });
-        slots[key] = Slot::InFlight(None);
-        drop(slots);
-        // SAFETY: by the caller.
-        unsafe { self.push(&entry.user_data(key as u64)) };
-        Op { ring: self, key, resources: Some(resources) }
+        slots[key] = slot;
+        key
     }
 
     /// # Safety
@@ -141,9 +158,10 @@ impl Ring {
     pub(super) fn enter(&self, timeout: Option<Duration>) -> usize {
         let entered = match timeout {
             Some(Duration::ZERO) => self.submit_and_poll(),
-            _ if self.has_no_iowait => self.sleep(timeout),
+            _ if self.has_no_iowait => self.sleep(timeout, NO_IOWAIT),
             _ => self.sleep_on_old_kernel(timeout),
         };
+        self.posts.set(0);
         if let Err(error) = entered {
             let passing =
                 [libc::ETIME, libc::EINTR, libc::EBUSY, libc::EAGAIN, libc::ENOMEM].map(Some);
@@ -152,30 +170,31 @@ impl Ring {
         self.reap()
     }
 
-    fn submit_and_poll(&self) -> io::Result<usize> {
-        let mut uring = self.uring.borrow_mut();
-        let queued = uring.submission().len() as u32;
-        // Without the flag, deferred completions would stay in the kernel.
-        let flags = EnterFlags::GETEVENTS.bits();
-        // SAFETY: the call has no argument in memory.
-        unsafe { uring.submitter().enter::<libc::sigset_t>(queued, 0, flags, None) }
+    fn queued(&self) -> u32 {
+        self.uring.borrow_mut().submission().len() as u32
     }
 
-    fn sleep(&self, timeout: Option<Duration>) -> io::Result<usize> {
-        let mut uring = self.uring.borrow_mut();
-        let queued = uring.submission().len() as u32;
+    fn submit_and_poll(&self) -> io::Result<usize> {
+        self.entrance.enter(self.queued(), 0, 0, None)
+    }
+
+    /// Needs Linux 5.11.
+    #[inline]
+    fn sleep(&self, mut timeout: Option<Duration>, flags: u32) -> io::Result<usize> {
+        let posts = self.posts.get();
+        if posts > 0 {
+            timeout = Some(timeout.unwrap_or(Duration::MAX).min(POSTED_SLEEP_MAX));
+        }
         let timeout = timeout.map(Timespec::from);
         let arguments = timeout.iter().fold(SubmitArgs::new(), SubmitArgs::timespec);
-        let flags = (EnterFlags::GETEVENTS | EnterFlags::EXT_ARG).bits() | NO_IOWAIT;
-        // SAFETY: `SubmitArgs` is a transparent `io_uring_getevents_arg`, and its time outlives the call.
-        unsafe { uring.submitter().enter(queued, 1, flags, Some(&arguments)) }
+        self.entrance.enter(self.queued(), 1 + posts, flags, Some(&arguments))
     }
 
     fn sleep_on_old_kernel(&self, timeout: Option<Duration>) -> io::Result<usize> {
         let begun = Instant::now();
         let slept = match self.is_quiet.get() {
             true => self.sleep_in_poll(timeout),
-            false => self.submit_and_wait_for(timeout.unwrap_or(IOWAIT_MAX).min(IOWAIT_MAX).into()),
+            false => self.submit_and_wait_for(timeout.unwrap_or(IOWAIT_MAX).min(IOWAIT_MAX)),
         };
         self.is_quiet.set(begun.elapsed() >= IOWAIT_MAX);
         slept
@@ -192,16 +211,15 @@ impl Ring {
         self.submit_and_poll()
     }
 
-    fn submit_and_wait_for(&self, timeout: Timespec) -> io::Result<usize> {
+    fn submit_and_wait_for(&self, timeout: Duration) -> io::Result<usize> {
         if self.uring.borrow().params().is_feature_ext_arg() {
-            let arguments = SubmitArgs::new().timespec(&timeout);
-            return self.uring.borrow().submitter().submit_with_args(1, &arguments);
+            return self.sleep(Some(timeout), 0);
         }
         // Before Linux 5.11 a timeout is an entry, which ends with the next completion.
         if self.uring.borrow_mut().submission().is_full() {
             return self.submit_and_poll();
         }
-        let timeout = Box::new(timeout);
+        let timeout = Box::new(Timespec::from(timeout));
         // SAFETY: the operation owns the time.
         drop(unsafe { self.start(opcode::Timeout::new(&*timeout).count(1).build(), timeout) });
         self.uring.borrow().submit_and_wait(1)
@@ -223,6 +241,10 @@ impl Ring {
             match before {
                 Slot::InFlight(waker) => waker.into_iter().for_each(Waker::wake),
                 Slot::Orphaned(_) => self.release(key),
+                Slot::Posted(posted) => {
+                    self.release(key);
+                    posted.complete(result_of(completion.result()));
+                }
                 Slot::Free | Slot::Completed(_) => unreachable!("an operation completes once"),
             }
         }
@@ -232,6 +254,11 @@ impl Ring {
         self.slots.borrow_mut()[key] = Slot::Free;
         self.free.borrow_mut().push(key);
     }
+}
+
+#[inline]
+fn result_of(completion: i32) -> io::Result<usize> {
+    usize::try_from(completion).map_err(|_| io::Error::from_raw_os_error(-completion))
 }
 
 impl Drop for Ring {
@@ -266,10 +293,7 @@ impl<T> Op<'_, T> {
         let Slot::Completed(result) = self.ring.slots.borrow()[self.key] else { return None };
         let resources = self.resources.take().expect("not polled after it is ready");
         self.ring.release(self.key);
-        Some((
-            usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result)),
-            resources,
-        ))
+        Some((result_of(result), resources))
     }
 }
 
