@@ -21,6 +21,12 @@ pub mod sim;
 /// their time waking each other (0.6 M values/s at 128, 17 M at 1,024).
 pub const LANE_LEN_MAX: usize = 1_024;
 
+/// Bytes that a stream can own while it sends them.
+pub trait Gathered: 'static {
+    /// The bytes in their order, in at most 1,024 parts.
+    fn parts(&self) -> impl Iterator<Item = &[u8]>;
+}
+
 /// One connection. One task may read while another writes, both through `&self`; two tasks must
 /// not read, or write, at the same time.
 ///
@@ -45,6 +51,15 @@ pub trait Stream: 'static {
     /// Writes all `parts` in order, without copying them. A dropped write may have sent any prefix,
     /// so the stream can then only be closed.
     fn write_all(&self, parts: &[IoSlice<'_>]) -> impl Future<Output = io::Result<()>>;
+    /// Writes `bytes` without making the caller wait, or gives them back for [`Stream::write_all`]. Later
+    /// writes follow them, and report their failure. Only after [`Stream::flush`] does a close deliver them.
+    fn post<G: Gathered>(&self, bytes: G) -> Result<(), G> {
+        Err(bytes)
+    }
+    /// Waits until the socket has the posted bytes.
+    fn flush(&self) -> impl Future<Output = io::Result<()>> {
+        std::future::ready(Ok(()))
+    }
     /// Writes `head`, and in the same packet the start of a region, which goes straight from the page
     /// cache. Like [`Stream::write_all`]; an error, too, if the file was cut meanwhile.
     fn write_region(

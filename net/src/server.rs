@@ -203,6 +203,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         writer.queue.borrow_mut().clear();
         writer.left.raise(1);
         if !writer.has_moved.get() {
+            let _ = writer.flush().await;
             writer.channel.socket.shutdown(Shutdown::Both);
         }
         writer.end_task();

@@ -65,6 +65,8 @@ struct Sent {
 /// change for the controller ([`crate::broker::roles`]).
 pub async fn run<E: NetEnv>(shard: Shard<E>) {
     let upstreams: Upstreams<E> = Rc::default();
+    // One wait for all rounds: most tasks of the shard are in that watch's list.
+    let mut stopping = pin!(shard.phase.stopping.reach(1));
     loop {
         let count = shard.partitions().notices.count();
         let seen = count.value();
@@ -78,8 +80,7 @@ pub async fn run<E: NetEnv>(shard: Shard<E>) {
             shard.0.isr.asks.borrow_mut().extend(noted);
             shard.0.isr.asking.raise(shard.0.isr.asking.value() + 1);
         }
-        let stopping = shard.phase.stopping.reach(1);
-        let _ = future::or(count.reach(seen + 1), stopping).await;
+        let _ = future::or(count.reach(seen + 1), stopping.as_mut()).await;
         if shard.phase.stopping.value() > 0 {
             upstreams.borrow().values().for_each(|upstream| upstream.woken());
             return;
@@ -237,7 +238,7 @@ impl<E: NetEnv> Upstream<E> {
                 let number = sending.take_number();
                 let (session, seq, at) = (ask.session, ask.seq, env.now());
                 self.sent.borrow_mut().push_back(Sent { number, session, seq, at });
-                sending.send(encode_ask(&ask, me, epoch, number)).await?;
+                sending.post(encode_ask(&ask, me, epoch, number)).await?;
             }
             let woken = async {
                 let _ = self.wake.reach(seen + 1).await;

@@ -118,6 +118,7 @@ impl<E: NetEnv> Connection<E> {
                 && shard.phase.stopping.value() == 0
         };
         self.answered.reach(self.started.value()).await.ok()?;
+        self.flush().await.ok()?;
         let has_refusals = !self.refusals.borrow().is_empty();
         if has_refusals || !self.shard.call_now(to, has_room).answer().await {
             return None;

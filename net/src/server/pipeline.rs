@@ -16,7 +16,7 @@
 //! answers with what there is. A waiting JoinGroup is dropped without a response,
 //! and so is a request that still waits in its queue. DeleteRecords stops waiting for followers.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ use crate::api::produce::{self, Produce};
 use crate::api::quotas::Quotas;
 use crate::api::share_fetch;
 use crate::broker::queues::{Place, Work, unless_left};
-use crate::env::NetEnv;
+use crate::env::{NetEnv, Stream};
 use crate::metrics::Stage;
 use crate::replica;
 use crate::replica::leader::{ReplicaRequest, Session};
@@ -66,6 +66,9 @@ const THROTTLE_STEP: Duration = Duration::from_secs(1);
 const ORPHAN_DELAY_MAX: Duration = Duration::from_secs(30);
 /// How long a Fetch may still wait for records after its session has ended.
 const EXPIRED_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The responses of one write.
+type Answers = SmallVec<[Outgoing; 1]>;
 
 /// The work that is left of a started request.
 enum Pending<E: NetEnv> {
@@ -169,10 +172,8 @@ impl<E: NetEnv> Connection<E> {
                 (response, Err(End::Unauthenticated))
             }
         };
-        let response = response.map(Outgoing::from);
-        self.send(SaslAuthenticateRequest::KEY, env.now(), response.as_slice())
-            .boxed_local()
-            .await?;
+        let response = Answers::from_iter(response.map(Outgoing::from));
+        self.send(SaslAuthenticateRequest::KEY, env.now(), response).boxed_local().await?;
         outcome
     }
 
@@ -373,7 +374,7 @@ impl<E: NetEnv> Connection<E> {
             }
             let ready = shard.took(key, Stage::Remote, since);
             let response = response.map(|response| self.seal(response, &quotas, ready));
-            self.send(key, ready, response.as_slice()).await?;
+            self.send(key, ready, Answers::from_iter(response)).await?;
             self.answered.raise(self.answered.value() + 1);
         }
         Ok(())
@@ -381,7 +382,7 @@ impl<E: NetEnv> Connection<E> {
 
     /// Answers a Produce, and with the same write the ready ones behind it. Returns their number.
     pub(super) async fn answer_produces(&self, first: Started<E>) -> Result<u64, End> {
-        let (mut responses, mut bytes, mut count) = (SmallVec::<[Outgoing; 1]>::new(), 0, 0);
+        let (mut responses, mut bytes, mut count) = (Answers::new(), 0, 0);
         let (key, mut ready, mut next) = (first.key, first.since, Some(first));
         let mut ended = Ok(());
         while let Some(Started {
@@ -408,7 +409,7 @@ impl<E: NetEnv> Connection<E> {
                 next = self.queue.borrow_mut().pop_front_if(|next| next.is_ready());
             }
         }
-        self.send(key, ready, &responses).await?;
+        self.send(key, ready, responses).await?;
         ended.map(|()| count)
     }
 
@@ -522,20 +523,28 @@ impl<E: NetEnv> Connection<E> {
             self.sent_files.borrow_mut().push(region.clone());
         }
         let _held = self.account.hold(memory);
-        let mut write = pin!(self.channel.write_frames(answers));
-        // The task is woken only when the socket has taken more.
-        let written = future::poll_fn(|context| {
-            let polled = write.as_mut().poll(context);
-            self.sending.step(polled.is_pending());
-            polled
-        });
-        let written = written.await;
+        let written = self.watched(pin!(self.channel.write_frames(answers))).await;
         self.sent_files.take();
         written
     }
 
+    /// Waits until the socket has all responses. One that was posted may still be on its way.
+    pub(super) async fn flush(&self) -> std::io::Result<()> {
+        self.watched(pin!(self.channel.socket.flush())).await
+    }
+
+    /// Shows the guard the progress of a write. Its task is woken only when the socket has taken more.
+    async fn watched<T>(&self, mut write: Pin<&mut impl Future<Output = T>>) -> T {
+        future::poll_fn(|context| {
+            let polled = write.as_mut().poll(context);
+            self.sending.step(polled.is_pending());
+            polled
+        })
+        .await
+    }
+
     /// Sends responses of one API. `ready` is the time at which they became ready.
-    async fn send(&self, key: i16, ready: Instant, answers: &[Outgoing]) -> Result<(), End> {
+    async fn send(&self, key: i16, ready: Instant, mut answers: Answers) -> Result<(), End> {
         if let Some(answer) = answers.iter().find(|answer| answer.is_too_large()) {
             return Err(End::Answer(answer.len()));
         }
@@ -545,7 +554,13 @@ impl<E: NetEnv> Connection<E> {
             .for_each(|it| self.shard.metrics().failed(key, it));
         if !answers.is_empty() {
             let bytes = answers.iter().map(Outgoing::len).sum();
-            self.write(answers, bytes).await?;
+            if answers.len() == 1 {
+                let unposted = answers.pop().and_then(|only| self.channel.post(only));
+                answers.extend(unposted);
+            }
+            if !answers.is_empty() {
+                self.write(&answers, bytes).await?;
+            }
             self.times.active.set(self.shard.took(key, Stage::Send, ready));
             self.shard.metrics().sent(bytes);
         }

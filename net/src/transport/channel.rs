@@ -10,7 +10,7 @@ use engine::wait::Permit;
 use security::rustls;
 use smallvec::SmallVec;
 
-use crate::env::{NetEnv, Stream};
+use crate::env::{Gathered, NetEnv, Stream};
 use crate::limits::Tenant;
 use crate::transport::inbox::Inbox;
 use crate::wire::{Outgoing, Run};
@@ -22,6 +22,22 @@ const HANDSHAKE_READ_BYTES: usize = 2 << 10;
 /// Bytes of a file that are read and encrypted in one step; also most bytes that are decrypted in one.
 /// So many key updates take 10 ms.
 const STEP_BYTES: usize = 64 << 10;
+
+/// The most bytes and runs of a frame that is posted. No budget counts those that a full socket leaves over.
+const POSTED_BYTES_MAX: usize = 32 << 10;
+const POSTED_RUNS_MAX: usize = 256;
+
+/// A frame without a run in a file.
+struct InMemory(Outgoing);
+
+impl Gathered for InMemory {
+    fn parts(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.runs().map(|run| match run {
+            Run::Memory(bytes) => bytes,
+            Run::File(_) => unreachable!("such a frame is not posted"),
+        })
+    }
+}
 
 /// The TLS state of one connection.
 pub type Tls = Box<rustls::Connection>;
@@ -145,6 +161,15 @@ impl<E: NetEnv> Channel<E> {
             self.socket.write_all(&[IoSlice::new(&encrypted)]).await?;
         }
         Ok(())
+    }
+
+    /// [Posts](Stream::post) a short frame of a plain channel, or gives it back.
+    pub(crate) fn post(&self, frame: Outgoing) -> Option<Outgoing> {
+        let is_short = frame.len() <= POSTED_BYTES_MAX && frame.runs_max() <= POSTED_RUNS_MAX;
+        if !is_short || self.tls.borrow().is_some() || frame.regions().next().is_some() {
+            return Some(frame);
+        }
+        self.socket.post(InMemory(frame)).err().map(|InMemory(frame)| frame)
     }
 
     /// Writes frames from where their bytes lie.

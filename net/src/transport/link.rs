@@ -256,6 +256,14 @@ impl<E: NetEnv> Sending<E> {
     pub async fn send(&mut self, frame: Encoded) -> Result<(), LinkError> {
         Ok(self.stream.write_all(&mut [IoSlice::new(&frame.into_bytes())]).await?)
     }
+
+    /// The same without waiting for the socket, if it can. The request may be lost when both sides are dropped.
+    pub(crate) async fn post(&mut self, frame: Encoded) -> Result<(), LinkError> {
+        if let Some(frame) = self.stream.post(frame.into()) {
+            self.stream.write_frames(&[frame]).await?;
+        }
+        Ok(())
+    }
 }
 
 impl<E: NetEnv> Receiving<E> {

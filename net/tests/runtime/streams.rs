@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use engine::env::{Env, Queue};
 use futures_lite::future::{or, poll_once, zip};
-use net::env::{LaneReceive, LaneSend, Listener, NetEnv, Refused, Stream};
+use net::env::{Gathered, LaneReceive, LaneSend, Listener, NetEnv, Refused, Stream};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -245,6 +245,47 @@ async fn half_closed_readers<E: NetEnv>(env: E, listener: E::Listener) {
     written.unwrap();
 }
 
+/// Bytes in parts of a length.
+struct Chunks(Vec<u8>, usize);
+
+impl Gathered for Chunks {
+    fn parts(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.chunks(self.1)
+    }
+}
+
+/// Posts and writes arrive whole and in order, also through a socket that is full.
+async fn posts_in_order<E: NetEnv>(env: E, listener: E::Listener) {
+    let (near, far) = pair(&env, &listener).await;
+    let writes = async {
+        let mut pos = 0;
+        while pos < 20 * MIB {
+            let len = 1 + below(&env, 100 * KIB);
+            if below(&env, 4) > 0 {
+                near.flush().await.unwrap();
+            }
+            if let Err(back) = near.post(Chunks(bytes(pos, len), 100 + below(&env, len))) {
+                write(&near, &back.0).await.unwrap();
+            }
+            pos += len;
+        }
+        // More than the socket takes at once.
+        near.flush().await.unwrap();
+        if let Err(back) = near.post(Chunks(bytes(pos, 10 * MIB), MIB)) {
+            write(&near, &back.0).await.unwrap();
+        }
+        write(&near, &bytes(pos + 10 * MIB, 1)).await.unwrap();
+        near.shutdown(Shutdown::Write);
+        pos + 10 * MIB + 1
+    };
+    let reads = async {
+        pause(&env, 100).await;
+        read_all(&env, &far).await
+    };
+    let (written, read) = zip(writes, reads).await;
+    assert_eq!(read, written);
+}
+
 /// A read that is given up has taken nothing.
 async fn dropped_reads<E: NetEnv>(env: E, listener: E::Listener) {
     const MESSAGES: usize = 4_000;
@@ -399,7 +440,7 @@ mod sim {
 
     suite! { on_a_node:
         full_duplex gathered_writes half_close endings_release_readers reset back_pressure
-        half_closed_readers
+        half_closed_readers posts_in_order
         dropped_reads refused many_connections lanes_in_order
     }
 }
@@ -421,7 +462,7 @@ mod epoll {
 
     suite! { on_a_shard:
         full_duplex gathered_writes half_close endings_release_readers reset back_pressure
-        half_closed_readers
+        half_closed_readers posts_in_order
         dropped_reads refused many_connections lanes_in_order
     }
 }
@@ -445,8 +486,49 @@ mod uring {
 
     suite! { on_a_shard:
         full_duplex gathered_writes half_close endings_release_readers reset back_pressure
-        half_closed_readers
+        half_closed_readers posts_in_order
         dropped_reads refused many_connections lanes_in_order
+    }
+
+    #[test]
+    fn an_idle_shard_sends_the_rest_of_a_post() {
+        use std::io::{Read, Write};
+        on_a_shard(async |_, listener| {
+            let mut peer = std::net::TcpStream::connect(listener.local()).unwrap();
+            let stream = listener.accept().await.unwrap();
+            let reader = std::thread::spawn(move || {
+                let mut all = vec![0; 20 * MIB];
+                peer.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+                peer.read_exact(&mut all).unwrap();
+                peer.write_all(&[u8::from(all == bytes(0, all.len()))]).unwrap();
+            });
+            assert!(stream.post(Chunks(bytes(0, 20 * MIB), MIB)).is_ok());
+            assert_eq!(read_exact(&stream, 1).await, [1]);
+            reader.join().unwrap();
+        });
+    }
+
+    #[test]
+    fn a_post_that_nobody_reads_ends_with_its_stream() {
+        on_a_shard(async |env, listener| {
+            let (near, far) = pair(&env, &listener).await;
+            assert!(near.post(Chunks(bytes(0, 40 * MIB), MIB)).is_ok());
+            pause(&env, 100).await;
+            drop(near);
+            assert!(read_all(&env, &far).await < 40 * MIB);
+        });
+    }
+
+    #[test]
+    fn nothing_follows_a_failed_post() {
+        on_a_shard(async |env, listener| {
+            let (near, far) = pair(&env, &listener).await;
+            assert!(near.post(Chunks(bytes(0, 40 * MIB), MIB)).is_ok());
+            read_exact(&far, 1).await;
+            drop(far);
+            assert!(near.flush().await.is_err());
+            assert!(near.post(Chunks(bytes(0, 1), 1)).is_err());
+        });
     }
 
     /// For several shards, where a panic should fail the test and not the process.

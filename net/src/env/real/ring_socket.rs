@@ -3,18 +3,21 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::ops::Range;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::rc::Rc;
 use std::time::Duration;
 
-use engine::env::Env;
-use engine::env::real::{RealEnv, Ring};
+use engine::env::real::{Posted, RealEnv, Ring};
+use engine::env::{Env, Queue};
+use engine::wait::Watch;
 use nix::errno::Errno;
 use nix::poll::PollFlags;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, connect, socket};
 
 use super::socket::waits;
+use crate::env::Gathered;
 
 /// The pause between two attempts to send to a peer that has closed its half. A poll of io_uring
 /// reports that state at once, whatever it was asked for.
@@ -28,6 +31,35 @@ pub(super) struct RingSocket {
     unclaimed: RefCell<VecDeque<u8>>,
     /// The last receive got less than it had room for.
     is_drained: Cell<bool>,
+    /// The number of posts, and of those that have ended. At most one is on its way.
+    posts: Cell<u64>,
+    ended_posts: Watch,
+    /// Why a post has failed. No later byte may follow its gap.
+    failure: Cell<Option<io::ErrorKind>>,
+}
+
+/// Bytes on their way to the socket.
+struct Post<G>(Rc<RingSocket>, G);
+
+impl<G: Gathered> Posted for Post<G> {
+    fn socket(&self) -> BorrowedFd<'_> {
+        self.0.stream.as_fd()
+    }
+
+    fn parts(&self) -> impl Iterator<Item = IoSlice<'_>> {
+        self.1.parts().map(IoSlice::new)
+    }
+
+    fn on_sent(self, sent: io::Result<usize>) {
+        let Post(socket, bytes) = self;
+        match sent.or_else(|error| if waits(&error) { Ok(0) } else { Err(error) }) {
+            // A copy, so that a peer that does not read keeps nothing of a log's cache.
+            Ok(sent) if sent < bytes.parts().map(<[u8]>::len).sum() => {
+                socket.finish_post(Vec::from_iter(bytes.parts()).concat(), sent);
+            }
+            sent => socket.end_post(sent.map(drop)),
+        }
+    }
 }
 
 impl RingSocket {
@@ -37,6 +69,9 @@ impl RingSocket {
             stream,
             unclaimed: RefCell::default(),
             is_drained: Cell::new(false),
+            posts: Cell::new(0),
+            ended_posts: Watch::new(0),
+            failure: Cell::new(None),
         }
     }
 
@@ -97,6 +132,62 @@ impl RingSocket {
         match unsafe { self.ring().send(self.stream.as_fd(), parts, skip, has_more) }.await {
             Err(error) if waits(&error) => self.writable().await.map(|()| 0),
             sent => sent,
+        }
+    }
+
+    /// See [`Stream::post`](crate::env::Stream::post).
+    pub fn post<G: Gathered>(self: &Rc<Self>, bytes: G) -> Result<(), G> {
+        if !self.is_flushed() {
+            return Err(bytes);
+        }
+        self.posts.update(|count| count + 1);
+        self.ring().post(Post(self.clone(), bytes));
+        Ok(())
+    }
+
+    /// Sends the rest of a post that has found the socket full.
+    fn finish_post(self: Rc<Self>, bytes: Vec<u8>, mut sent: usize) {
+        self.env.clone().spawn(Queue::Request, async move {
+            while sent < bytes.len() {
+                match self.send(&[IoSlice::new(&bytes)], sent, false).await {
+                    Ok(more) => sent += more,
+                    Err(error) => return self.end_post(Err(error)),
+                }
+            }
+            self.end_post(Ok(()));
+        });
+    }
+
+    fn end_post(&self, outcome: io::Result<()>) {
+        self.failure.set(outcome.err().map(|error| error.kind()));
+        self.ended_posts.raise(self.posts.get());
+    }
+
+    fn is_posting(&self) -> bool {
+        self.ended_posts.value() < self.posts.get()
+    }
+
+    /// Whether the socket has all posted bytes.
+    #[inline]
+    pub fn is_flushed(&self) -> bool {
+        !self.is_posting() && self.failure.get().is_none()
+    }
+
+    /// Waits until it has.
+    pub async fn flush(&self) -> io::Result<()> {
+        if self.is_posting() {
+            self.ring().hurry_posts();
+            // This watch is never closed.
+            let _ = self.ended_posts.reach(self.posts.get()).await;
+        }
+        self.failure.get().map_or(Ok(()), |kind| Err(kind.into()))
+    }
+
+    /// Makes a post that is on its way fail, so that it gives up the descriptor.
+    pub fn abandon_post(&self) {
+        if self.is_posting() {
+            self.ring().hurry_posts();
+            let _ = self.stream.shutdown(Shutdown::Both);
         }
     }
 

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, RawFd};
+use std::rc::Rc;
 
 use engine::env::real::{RealEnv, Runtime};
 use engine::env::{Env, Region};
@@ -15,8 +16,8 @@ use tokio::io::unix::AsyncFd;
 
 use super::ring_socket::RingSocket;
 use super::socket::{self, Cursor, send_some, waits};
-use crate::env::Stream;
 use crate::env::port::Accepted;
+use crate::env::{Gathered, Stream};
 
 /// One connection. Reader and writer share it.
 pub struct RealStream {
@@ -29,7 +30,7 @@ pub struct RealStream {
 /// The owner of the descriptor, which waits for it.
 enum Socket {
     Epoll(tokio::net::TcpStream),
-    Uring(RingSocket),
+    Uring(Rc<RingSocket>),
 }
 
 impl RealStream {
@@ -40,7 +41,7 @@ impl RealStream {
                 socket.set_nodelay(true)?;
                 Socket::Epoll(socket)
             }
-            Runtime::Uring => Socket::Uring(RingSocket::connect(env, to).await?),
+            Runtime::Uring => Socket::Uring(RingSocket::connect(env, to).await?.into()),
         };
         Ok(RealStream::over(env, socket, to))
     }
@@ -54,7 +55,7 @@ impl RealStream {
         socket::prepare(&socket)?;
         let socket = match env.runtime() {
             Runtime::Epoll => Socket::Epoll(tokio::net::TcpStream::from_std(socket)?),
-            Runtime::Uring => Socket::Uring(RingSocket::new(env, socket)),
+            Runtime::Uring => Socket::Uring(RingSocket::new(env, socket).into()),
         };
         Ok(RealStream::over(env, socket, peer))
     }
@@ -69,6 +70,7 @@ impl RealStream {
 
     /// Sends all parts. With `has_more`, the last packet waits for the next bytes.
     async fn send_all(&self, parts: &[IoSlice<'_>], has_more: bool) -> io::Result<()> {
+        self.flush().await?;
         let mut at = Cursor::new(parts);
         while at.part < parts.len() {
             let sent = match &self.socket {
@@ -94,6 +96,14 @@ impl RealStream {
             },
         };
         sent.or_else(|error| if waits(&error) { Ok(0) } else { Err(error) })
+    }
+}
+
+impl Drop for RealStream {
+    fn drop(&mut self) {
+        if let Socket::Uring(socket) = &self.socket {
+            socket.abandon_post();
+        }
     }
 }
 
@@ -148,6 +158,20 @@ impl Stream for RealStream {
 
     async fn write_all(&self, parts: &[IoSlice<'_>]) -> io::Result<()> {
         self.send_all(parts, false).await
+    }
+
+    fn post<G: Gathered>(&self, bytes: G) -> Result<(), G> {
+        match &self.socket {
+            Socket::Epoll(_) => Err(bytes),
+            Socket::Uring(socket) => socket.post(bytes),
+        }
+    }
+
+    async fn flush(&self) -> io::Result<()> {
+        match &self.socket {
+            Socket::Uring(socket) if !socket.is_flushed() => socket.flush().await,
+            _ => Ok(()),
+        }
     }
 
     async fn write_region(&self, head: &[IoSlice<'_>], region: &Region) -> io::Result<()> {
