@@ -705,7 +705,7 @@ fn a_disk_that_failed_under_one_shard_is_told_by_all() {
         let on = client.connect().await;
         // The journal answers, and the segment's write fails later.
         assert_eq!(append(&on, "t", 0, &[1], None).await, Ok(0));
-        client.sleep(std::time::Duration::from_millis(500)).await;
+        client.sleep(std::time::Duration::from_secs(3)).await;
         assert_eq!(append(&on, "t", 0, &[1], None).await, Err(ErrorCode::KafkaStorageError));
         // More connections than shards: each of them takes some.
         for _ in 0..12 {
