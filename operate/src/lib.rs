@@ -13,12 +13,10 @@
 //! | [`link`] | the threads that copy topics' settings, offsets and ACLs from another cluster, and promote mirrors |
 //! | [`inspect`] | a reader of a stopped broker's files |
 //! | [`check`] | the examination of a machine and its settings |
-//! | [`allocator`] | the binary's allocator |
 //!
 //! `../package` has the unit, the container recipe and the StatefulSet.
 
 pub mod admin;
-pub mod allocator;
 pub mod balance;
 pub mod check;
 pub mod cli;

@@ -1,9 +1,9 @@
 //! The binary `ringbolt`.
 
-use operate::allocator::Allocator;
-
+/// Blocks of the log are large and short-lived; glibc gives such memory back to the kernel and
+/// takes it again page by page.
 #[global_allocator]
-static ALLOCATOR: Allocator = Allocator::new();
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
     security::java_options::export_krb5_conf();
