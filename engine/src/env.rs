@@ -24,7 +24,7 @@ pub mod real;
 pub mod sim;
 
 pub use piece::{Gone, Piece, Region, Slice};
-pub use trouble::{Trouble, patiently};
+pub use trouble::{Trouble, is_unreadable, patiently};
 
 /// Alignment, in bytes, of the position, the length and the memory of a write to a file that bypasses
 /// the page cache.
@@ -95,7 +95,7 @@ pub trait File: 'static {
     fn allocate(&self, pos: u64, len: u64) -> impl Future<Output = io::Result<()>>;
     /// Makes further writes go to the device by direct I/O, if the file system allows that; says whether it does.
     /// Their positions, lengths and memory must then be aligned to [`BLOCK_ALIGN`]. They still need [`File::sync`],
-    /// and the file is no longer read through this handle.
+    /// and only [`File::read_uncached`] reads through this handle.
     fn bypass_cache(&self) -> bool {
         false
     }
@@ -117,6 +117,14 @@ pub trait File: 'static {
     /// Reads `len` bytes at `pos`; shorter only at the end of the file. Cached bytes are ready at
     /// the first poll.
     fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>>;
+    /// The same from the device, whatever the page cache has. Also after [`File::bypass_cache`], which spares the cache.
+    fn read_uncached(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>> {
+        self.read_at(pos, len)
+    }
+    /// Drops its clean pages from the page cache.
+    fn evict(&self) -> impl Future<Output = ()> {
+        async {}
+    }
     /// The bytes at `range` (not empty, inside the file), for a socket to take unless `gone` is set by then.
     /// `None` unless the page cache is known to have them all.
     fn cached(&self, range: Range<u64>, gone: &Gone) -> Option<Piece>;

@@ -15,14 +15,15 @@
 //! device says no), `write_behind` (the same by way of the `cache`, with `writeback` and `segment_writer`),
 //! `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
 //! elsewhere), [`truncation`] (taking back the end), [`read`], [`time`] (lookups by timestamp),
-//! [`transactions`], `cursor` (walking a file), `files` (which stay open), [`recovery`] (open after a crash),
+//! [`transactions`], `cursor` and `walk` (checking stored batches), [`scrub`] and [`repair`] (finding and mending damage),
+//! `files` (which stay open), [`recovery`] (open after a crash),
 //! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
 //! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
 //! on purpose), `aside` (long work on other threads), `permits` (few logs flush at once), `observer` (calls to the
 //! log's owner), `prefetch` (the memory of the hot paths).
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
@@ -45,8 +46,10 @@ pub mod moving;
 pub mod mutant;
 pub mod read;
 pub mod recovery;
+pub mod repair;
 pub mod replicated;
 pub mod retention;
+pub mod scrub;
 pub mod span;
 pub mod time;
 pub mod transactions;
@@ -67,6 +70,7 @@ mod prefetch;
 mod segment_writer;
 mod swap;
 mod syncs;
+mod walk;
 mod write_behind;
 mod writeback;
 mod writer;
@@ -162,6 +166,10 @@ pub struct Shared<E: Env> {
     /// Each small closed segment has a clone of the inner one.
     #[expect(clippy::redundant_allocation, reason = "clones of `Shared` must not count")]
     small: Rc<Rc<()>>,
+    /// No log is given a leader epoch below an earlier one, so a stored epoch can be checked.
+    pub(crate) has_rising_epochs: bool,
+    /// Rises when a log finds damage.
+    damage_found: Watch,
     /// Limits.
     pub bounds: Bounds,
 }
@@ -184,6 +192,8 @@ impl<E: Env> Shared<E> {
             scans,
             permits: permits::semaphores(),
             small,
+            has_rising_epochs: false,
+            damage_found: Watch::new(0),
             bounds,
         }
     }
@@ -320,6 +330,8 @@ pub(crate) struct State<E: Env> {
     pub rewritten_for: Offset,
     /// The tombstones that the latest round has kept for a later one. A restart forgets them.
     pub expiring: Expiring,
+    /// The first damaged position of each segment that is known to have one, by its base offset.
+    pub damage: BTreeMap<Offset, u64>,
     /// Number of truncations. Data read while it changed may be gone.
     pub truncations: u64,
     /// Number of finished syncs and truncations.
@@ -493,6 +505,15 @@ impl<E: Env> Log<E> {
     /// A watch on the written end, likewise: records below it survive the process.
     pub fn written(&self) -> Watch {
         self.0.state.borrow().written.clone()
+    }
+
+    /// Closes the present watch on the written end. Its waiters no longer depend on the device, which may be stalled.
+    pub fn abandon_written(&self) {
+        let old = self.written();
+        if !old.is_closed() {
+            self.0.state.borrow_mut().written = Watch::new(old.value());
+            old.close();
+        }
     }
 
     /// A watch on the synced end, likewise: records below it survive power loss.
@@ -745,6 +766,7 @@ impl<E: Env> State<E> {
             tombstones_held: Offset::MAX,
             expiring: Expiring::NONE,
             rewritten_for: holes.below.min(end),
+            damage: BTreeMap::new(),
             truncations: 0,
             rests: Watch::new(0),
             counters: Counters::default(),

@@ -17,10 +17,12 @@ use crate::wait::Turns;
 
 pub mod index;
 pub mod markers;
+pub(crate) mod offset_gaps;
 pub(crate) mod output;
 pub(crate) mod tail;
 
 use index::Index;
+use offset_gaps::{KnownGaps, OffsetGaps};
 use output::Output;
 use tail::Tail;
 
@@ -89,6 +91,11 @@ pub(crate) struct Segment<E: Env> {
     /// Covers the first `indexed` bytes; `None` until it is needed.
     pub index: RefCell<Option<Index>>,
     pub indexed: Cell<u64>,
+    pub gaps: RefCell<KnownGaps>,
+    /// A repair writes to its file, so the log's writer must not open it.
+    pub is_patching: Cell<bool>,
+    /// How often in a row the writer could not read the file's last block.
+    pub failed_reads: Cell<u32>,
     /// One task at a time builds the index.
     pub index_turns: OnceCell<Turns>,
     /// The writer has asked for that.
@@ -136,6 +143,12 @@ impl<E: Env> Segment<E> {
             finished: Cell::new(false),
             index: RefCell::new(None),
             indexed: Cell::new(0),
+            gaps: RefCell::new(match size {
+                0 => KnownGaps::InMemory(OffsetGaps::default()),
+                _ => KnownGaps::Unloaded,
+            }),
+            is_patching: Cell::new(false),
+            failed_reads: Cell::new(0),
             index_turns: OnceCell::new(),
             indexing: Cell::new(false),
             is_saving: Cell::new(false),
@@ -271,7 +284,15 @@ impl<E: Env> Segment<E> {
             self.close();
             *self.index.borrow_mut() = None;
             self.indexed.set(0);
+            if matches!(*self.gaps.borrow(), KnownGaps::Saved(_)) {
+                self.gaps.replace(KnownGaps::Unloaded);
+            }
         }
+    }
+
+    /// The end of the batches that its file has.
+    pub fn written_bytes(&self) -> u64 {
+        self.tail.borrow().unwritten_from().unwrap_or(self.size.get())
     }
 }
 

@@ -62,6 +62,7 @@ struct Inner<E: Env> {
     shared: Shared<E>,
     usage: Arc<Usage>,
     phase: Cell<Phase>,
+    has_crashed: Cell<bool>,
     /// The journals that it has found damaged.
     damaged: RefCell<Vec<String>>,
     /// The logs that were opened by name.
@@ -120,13 +121,16 @@ impl<E: Env> Store<E> {
         let (index, count) = options.shard;
         assert!(index < count, "shard {index} is not one of {count}");
         let disk = Disk::sharing(options.volume.clone());
+        let mut shared = Shared::on(disk, options.bounds).with_write_behind(options.write_behind);
+        shared.has_rising_epochs = true;
         Store(Rc::new(Inner {
             env: env.clone(),
             dir: dir.to_owned(),
-            shared: Shared::on(disk, options.bounds).with_write_behind(options.write_behind),
+            shared,
             options,
             usage: Arc::default(),
             phase: Cell::new(Phase::New),
+            has_crashed: Cell::new(false),
             damaged: RefCell::default(),
             logs: RefCell::default(),
             turns: Turns::default(),
@@ -144,11 +148,18 @@ impl<E: Env> Store<E> {
         let (index, count) = options.shard;
         let is_own = |name: &str| name.parse::<usize>().unwrap_or(0) % count == index;
         let recovered = journal::recover_some(env, dir, options.journal.mutant, is_own).await;
-        let Outcome { replayed, damaged } =
+        let Outcome { replayed, damaged, has_crashed } =
             recovered.map_err(self.failed("replaying the journal in"))?;
         self.0.damaged.replace(damaged);
+        self.0.has_crashed.set(has_crashed);
         phase.set(Phase::Replayed);
         Ok(replayed)
+    }
+
+    /// Whether the replay has found a journal that was not closed. Damage to its last frame looks like a torn write,
+    /// so only another copy can prove that the logs are complete.
+    pub fn has_crashed(&self) -> bool {
+        self.0.has_crashed.get()
     }
 
     /// Whether the replay has found a damaged frame before valid ones, so that any log may lack synced records.
@@ -224,7 +235,7 @@ impl<E: Env> Store<E> {
     }
 
     /// The state that its logs share, for a program that opens them with [`Log::open`] and closes them itself.
-    /// It must do so only after [`Store::start`].
+    /// It must do so only after [`Store::start`]. The leader epochs of such a log must never fall: reads check them.
     pub fn shared(&self) -> &Shared<E> {
         &self.0.shared
     }

@@ -63,6 +63,7 @@ impl<E: Env> Clone for Partition<E> {
 
 struct Inner<E: Env> {
     env: E,
+    me: BrokerId,
     log: Log<E>,
     replica: RefCell<Replica>,
     /// Follows the role's high watermark. It is closed and replaced when a leader epoch ends or the
@@ -78,8 +79,8 @@ struct Inner<E: Env> {
     misplaced: Cell<bool>,
     /// See [`Accepted::Paused`].
     is_paused: Cell<bool>,
-    /// Damage was found in the log when it was read for a replica, or truncated.
-    is_damaged: Cell<bool>,
+    /// See [`Partition::has_been_in_sync`].
+    has_been_in_sync: Cell<bool>,
     /// Some batches are not durable yet.
     awaits_durable: Cell<bool>,
     /// It is among the [timed](Notices::take_timed) partitions.
@@ -132,6 +133,7 @@ impl<E: Env> Partition<E> {
         let stable = Watch::new(log.last_stable(replica.high_watermark()).value());
         let inner = Rc::new(Inner {
             env: env.clone(),
+            me,
             log,
             replica: replica.into(),
             high_watermark: high_watermark.into(),
@@ -140,7 +142,7 @@ impl<E: Env> Partition<E> {
             latest: RefCell::default(),
             misplaced: Cell::new(false),
             is_paused: Cell::new(false),
-            is_damaged: Cell::new(false),
+            has_been_in_sync: Cell::new(false),
             awaits_durable: Cell::new(false),
             is_timed: Cell::new(false),
             earlier_minimum: Cell::default(),
@@ -576,9 +578,15 @@ impl<E: Env> Partition<E> {
         }
     }
 
-    /// Whether damage was found in the log when it was read for a replica, or truncated.
+    /// Whether damage was found in the log, and is not repaired yet.
     pub fn is_damaged(&self) -> bool {
-        self.0.is_damaged.get()
+        self.0.log.is_damaged()
+    }
+
+    /// Whether it has led, or been in sync with a leader, since it was opened. Until then a crash may have cost it
+    /// committed records.
+    pub fn has_been_in_sync(&self) -> bool {
+        self.0.has_been_in_sync.get()
     }
 
     /// Ends the partition at once because its topic was deleted. Wakes waiting tasks.
@@ -628,8 +636,10 @@ impl<E: Env> Inner<E> {
         let now = self.env.now();
         let epoch = assignment.leader_epoch;
         let led = self.replica.borrow().leader().is_some();
+        let is_in_sync = assignment.leader.is_some() && assignment.isr.contains(&self.me);
         let change =
             self.view(|replica, view| replica.on_assignment(assignment, view, min_in_sync, now));
+        self.has_been_in_sync.update(|before| before || is_in_sync);
         match change {
             Change::Ignored => return change,
             Change::Version => _ = self.lead_with(|leader| leader.set_min_in_sync(min_in_sync)),
@@ -653,6 +663,10 @@ impl<E: Env> Inner<E> {
                     self.latest.take();
                 }
                 ended.set(true);
+                if led && !matches!(change, Change::Leads) {
+                    // Producers must turn to the new leader, even if this device never writes their batches.
+                    self.log.abandon_written();
+                }
                 self.is_paused.set(false);
                 self.high_watermark.replace(high_watermark).close();
                 self.stable.replace(Watch::new(stable.value())).close();

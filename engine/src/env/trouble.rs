@@ -36,6 +36,13 @@ impl Trouble {
     }
 }
 
+/// Whether a read has failed because of its place: a bad sector, or a checksum of the file system or the device.
+/// Writing the place again may mend it.
+pub fn is_unreadable(error: &io::Error) -> bool {
+    use nix::libc::{EBADMSG, EILSEQ, EIO, ENODATA, EUCLEAN};
+    matches!(error.raw_os_error(), Some(EIO | EBADMSG | EILSEQ | ENODATA | EUCLEAN))
+}
+
 /// Retries `what` until the process has a descriptor for it. Not for maintenance that frees
 /// descriptors.
 pub async fn patiently<E: Env, T>(env: &E, what: impl AsyncFn() -> io::Result<T>) -> io::Result<T> {

@@ -51,6 +51,8 @@ pub(crate) struct Outcome {
     pub replayed: Replayed,
     /// The journals with a damaged frame before valid ones, now or at an earlier start.
     pub damaged: Vec<String>,
+    /// A journal was not closed.
+    pub has_crashed: bool,
 }
 
 impl Outcome {
@@ -116,6 +118,7 @@ pub(crate) async fn recover_some<E: Env>(
         let own = Vec::from_iter(files.iter().filter(|file| journal_of(file) == name));
         let mut is_damaged = own.iter().any(|file| file.name.ends_with(LOST));
         if let Some(header) = own.iter().find(|file| file.name == name) {
+            outcome.has_crashed = true;
             let journal = Unreplayed { env, data, header, files: &own, mutant };
             is_damaged |= Box::pin(journal.recover(&mut outcome.replayed)).await?;
         }

@@ -25,7 +25,7 @@ use crate::ids::{Offset, ProducerId};
 use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
 
-mod output;
+pub(super) mod output;
 mod transactions;
 
 use output::Output;
@@ -223,7 +223,7 @@ struct Written {
 }
 
 /// The right to compact a log.
-struct Claim<'a, E: Env>(&'a Inner<E>);
+pub(super) struct Claim<'a, E: Env>(&'a Inner<E>);
 
 impl<E: Env> Drop for Claim<'_, E> {
     fn drop(&mut self) {
@@ -232,7 +232,7 @@ impl<E: Env> Drop for Claim<'_, E> {
 }
 
 impl<E: Env> Inner<E> {
-    fn claim_compaction(&self) -> Option<Claim<'_, E>> {
+    pub(super) fn claim_compaction(&self) -> Option<Claim<'_, E>> {
         let mut state = self.state.borrow_mut();
         (!std::mem::replace(&mut state.compacting, true)).then(|| Claim(self))
     }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use super::index_file::SCAN_BYTES_MAX;
 use crate::batch::{Batch, HEADER_BYTES, Header, ShapeError};
-use crate::env::{Env, File, Slice};
+use crate::env::{Env, File, Slice, is_unreadable};
 use crate::segment::Segment;
 use crate::wait::{Turn, Turns};
 
@@ -30,6 +30,8 @@ pub(crate) struct Cursor<E: Env> {
 /// Where the bytes are.
 pub(crate) enum Source<E: Env> {
     File(Rc<E::File>),
+    /// On the device, whatever the page cache has.
+    Device(Rc<E::File>),
     /// In the file, or in the segment's tail.
     Segment(Rc<E::File>, Rc<Segment<E>>),
     /// A copy of a segment that has no file yet.
@@ -90,6 +92,12 @@ impl<E: Env> Cursor<E> {
         self.pos
     }
 
+    /// Goes back to a batch that it has taken, and forgets what it has read.
+    pub fn rewind(&mut self, pos: u64) {
+        assert!(pos <= self.pos, "it has been there");
+        (self.pos, self.chunk) = (pos, None);
+    }
+
     /// Whether it stands at the end that it was given.
     pub fn is_at_end(&self) -> bool {
         self.pos >= self.end
@@ -107,7 +115,11 @@ impl<E: Env> Cursor<E> {
         if self.end.saturating_sub(self.pos) < HEADER_BYTES as u64 {
             return Ok(None);
         }
-        let have = self.need(HEADER_BYTES).await?;
+        let have = match self.need(HEADER_BYTES).await {
+            // The next step reports it.
+            Err(error) if is_unreadable(&error) => return Ok(None),
+            have => have?,
+        };
         let (_, read) = self.chunk.as_ref().expect("just read");
         Ok(Header::peek(&read[have]).ok())
     }
@@ -152,6 +164,16 @@ impl<E: Env> Cursor<E> {
         Ok(Step::Batch(found))
     }
 
+    /// Reads any bytes of its source.
+    pub async fn read(&self, pos: u64, len: usize) -> io::Result<Slice> {
+        match &self.source {
+            Source::File(file) => file.read_at(pos, len).await,
+            Source::Device(file) => Box::pin(file.read_uncached(pos, len)).await,
+            Source::Segment(file, segment) => segment.read_at(file, pos, len).await,
+            Source::Memory(all) => Ok(all.part(all.len().min(pos as usize)..all.len())),
+        }
+    }
+
     /// Ensures that the chunk has at least `len` bytes from the current position, if the file has
     /// them. Returns the range of the available bytes in the chunk.
     async fn need(&mut self, len: usize) -> io::Result<Range<usize>> {
@@ -164,10 +186,13 @@ impl<E: Env> Cursor<E> {
         let left = usize::try_from(self.end - self.pos).unwrap_or(usize::MAX);
         let want = self.chunk_bytes.max(len).min(left);
         self.chunk_bytes = (self.chunk_bytes * 4).min(CHUNK_BYTES_MAX.max(self.chunk_bytes));
-        let read = match &self.source {
-            Source::File(file) => file.read_at(self.pos, want).await?,
-            Source::Segment(file, segment) => segment.read_at(file, self.pos, want).await?,
-            Source::Memory(all) => all.part(all.len().min(self.pos as usize)..all.len()),
+        let read = match self.read(self.pos, want).await {
+            // A bad block must hide only the batches that touch it. Each failed read may take seconds.
+            Err(error) if is_unreadable(&error) && want > len => {
+                self.chunk_bytes = 0;
+                self.read(self.pos, len).await?
+            }
+            read => read?,
         };
         let len = read.len();
         self.chunk = Some((self.pos, read));

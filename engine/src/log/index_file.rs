@@ -8,10 +8,11 @@ use std::rc::Rc;
 use super::disk::BLOCK_BYTES;
 use super::read::Walk;
 use super::{Inner, Mutant, ReadError};
-use crate::env::{Env, File, Open, Queue};
+use crate::env::{Env, File, Open, Queue, Trouble};
 use crate::ids::Offset;
 use crate::segment::index::{INTERVAL_BYTES_MAX, Index, Saved, Summary};
 use crate::segment::markers::Ended;
+use crate::segment::offset_gaps::{KnownGaps, OffsetGaps};
 use crate::segment::{Segment, index_path};
 use crate::time::Timestamp;
 use crate::wait::Turns;
@@ -48,7 +49,45 @@ pub(super) async fn read_summary<E: Env>(
     Summary::decode(&bytes, base).filter(|summary| summary.size == size)
 }
 
+/// The gaps that stand before the summary in a segment's index file.
+async fn read_gaps<E: Env>(file: &E::File, segment: &Segment<E>) -> io::Result<Option<OffsetGaps>> {
+    let end = file.size().await?.saturating_sub(Summary::BYTES as u64);
+    let before_end = async |len: usize| match end.checked_sub(len as u64) {
+        Some(pos) => file.read_at(pos, len).await.map(Some),
+        None => Ok(None),
+    };
+    let footer = before_end(OffsetGaps::FOOTER_BYTES).await?;
+    let Some(len) = footer.and_then(|it| OffsetGaps::stored_bytes(&it)) else { return Ok(None) };
+    Ok(before_end(len)
+        .await?
+        .and_then(|it| OffsetGaps::decode(&it, segment.base, segment.size.get())))
+}
+
 impl<E: Env> Inner<E> {
+    /// Loads a segment's gaps, if it may have some. Fails only for a shortage.
+    pub(super) async fn load_gaps(&self, segment: &Segment<E>) -> io::Result<()> {
+        let is_unloaded = || matches!(*segment.gaps.borrow(), KnownGaps::Unloaded);
+        let may_be_stored = || segment.finished.get() && !segment.replaced.get();
+        if !is_unloaded()
+            || !may_be_stored()
+            || !self.state.borrow().holes.may_begin_at(segment.base)
+        {
+            return Ok(());
+        }
+        let read = async {
+            let file = self.env.open_file(&index_path(&self.dir, segment.base), Open::Read).await?;
+            read_gaps::<E>(&file, segment).await
+        };
+        let gaps = match Box::pin(read).await {
+            Err(error) if Trouble::of(&error) == Trouble::Descriptors => return Err(error),
+            read => read.ok().flatten().filter(|_| may_be_stored()),
+        };
+        if is_unloaded() {
+            segment.gaps.replace(gaps.map_or(KnownGaps::Unknown, KnownGaps::Saved));
+        }
+        Ok(())
+    }
+
     /// Adds to the segment's index file the entries of its first `synced` bytes, as far as they are known, and
     /// the summary of a finished segment. A failure is only logged.
     pub(super) async fn save_index(&self, segment: &Segment<E>, synced: u64) {
@@ -72,15 +111,21 @@ impl<E: Env> Inner<E> {
         segment: &Segment<E>,
         synced: u64,
     ) -> io::Result<Option<Saved>> {
+        // They are written again, and must not be lost.
+        self.load_gaps(segment).await?;
         let (before, block) = match &*segment.index.borrow() {
             Some(index) => (index.saved(), index.block(segment.base, index.saved(), synced)),
             None => return Ok(None),
         };
         let (mut bytes, saved) = block.unwrap_or((Vec::new(), before));
         let summary = self.summarize(segment);
+        let gaps =
+            segment.gaps.borrow().get().filter(|it| !it.is_empty() && summary.is_some()).cloned();
+        bytes.extend(gaps.iter().flat_map(|it| it.encode(segment.base, segment.size.get())));
         // A segment that is too short for an entry is read as quickly as a summary.
+        let is_summarized = saved.bytes > 0 || gaps.is_some();
         bytes.extend(
-            summary.filter(|_| saved.bytes > 0).iter().flat_map(|it| it.encode(segment.base)),
+            summary.filter(|_| is_summarized).iter().flat_map(|it| it.encode(segment.base)),
         );
         let (disk, len) = (&self.shared.disk, (bytes.len() as u64).next_multiple_of(BLOCK_BYTES));
         let is_full = || disk.free_bytes(100).is_some_and(|free| free < len);
@@ -88,6 +133,9 @@ impl<E: Env> Inner<E> {
             return Ok(None);
         }
         let path = index_path(&self.dir, segment.base);
+        if let Some(gaps) = &gaps {
+            segment.gaps.replace(KnownGaps::InMemory(gaps.clone()));
+        }
         if before.bytes == 0 {
             self.env.remove_if_there(&path).await?;
         }
@@ -108,7 +156,11 @@ impl<E: Env> Inner<E> {
             // The summary is found at the end of the file.
             file.resize(before.bytes).await?;
         }
-        file.write_at(bytes, before.bytes).await.map(|()| Some(saved))
+        file.write_at(bytes, before.bytes).await?;
+        if let Some(gaps) = gaps {
+            segment.gaps.replace(KnownGaps::Saved(gaps));
+        }
+        Ok(Some(saved))
     }
 
     /// The summary of a finished segment whose index is complete. The segment keeps its timestamp.

@@ -4,16 +4,12 @@
 use std::io;
 use std::rc::Rc;
 
-use super::cursor::{Cursor, Found, Source, Step};
-use super::holes::Holes;
-use super::{Inner, Log, Mutant};
-use crate::batch::{Header, RecordFault};
+pub(super) use super::walk::Walk;
+use super::{Inner, Log};
+use crate::batch::RecordFault;
 use crate::env::{BLOCK_ALIGN, Env, File, Slice};
 use crate::ids::Offset;
 use crate::segment::Segment;
-
-/// Longest batch that a short read passes on the way to its offset, in bytes. The index leads past longer ones.
-const SKIPPED_BYTES_MAX: usize = crate::segment::index::INTERVAL_BYTES_MAX as usize;
 
 /// A reader that takes at least so many bytes from a file is likely to go on, so the next are read ahead …
 const SEQUENTIAL_BYTES_MIN: usize = 32 << 10;
@@ -73,7 +69,7 @@ pub enum ReadError {
         /// Where it ends.
         end: Offset,
     },
-    /// The device returned different bytes than were written.
+    /// The device returned different bytes than were written, or cannot read them. See [`Log::repair`].
     #[error("segment {segment} is damaged at byte {pos}: {why}")]
     Damaged {
         /// Base offset of the segment.
@@ -149,10 +145,7 @@ impl<E: Env> Log<E> {
         }
         let mut walk = self.0.enter(&segment, from, 0).await.ok()?;
         loop {
-            let header = match &walk.ahead {
-                Some(found) => Header::peek(&found.read[found.range.clone()]).ok()?,
-                None => walk.cursor.peek().await.ok()??,
-            };
+            let header = walk.peek().await?;
             if header.last_offset() >= from {
                 return Some(header.size());
             }
@@ -163,44 +156,6 @@ impl<E: Env> Log<E> {
 
     fn out_of_range(&self, asked: Offset) -> ReadError {
         ReadError::OutOfRange { asked, start: self.start(), end: self.end() }
-    }
-}
-
-/// A walk over the batches of one segment, in offset order, with gaps only where they may be.
-pub(super) struct Walk<E: Env> {
-    segment: Rc<Segment<E>>,
-    cursor: Cursor<E>,
-    at: Offset,
-    holes: Holes,
-    /// Already taken from the cursor.
-    ahead: Option<Found>,
-}
-
-impl<E: Env> Walk<E> {
-    /// Position of the next batch.
-    pub fn pos(&self) -> u64 {
-        self.ahead.as_ref().map_or(self.cursor.pos(), |found| found.pos)
-    }
-
-    /// Whether the next batch is in memory as a whole.
-    fn has_next(&self) -> bool {
-        self.ahead.is_some() || self.cursor.has_next()
-    }
-
-    /// Whether the next batch is not in memory, and is too long to be worth reading for `bytes_max` from `from`.
-    pub async fn is_before_long(&mut self, from: Offset, bytes_max: usize) -> io::Result<bool> {
-        if self.has_next() {
-            return Ok(false);
-        }
-        Ok(self.cursor.peek().await?.is_some_and(|next| {
-            let is_wanted = next.last_offset() >= from;
-            next.size() > if is_wanted { bytes_max } else { bytes_max.max(SKIPPED_BYTES_MAX) }
-        }))
-    }
-
-    /// Offset of the next batch, or where the hole before it begins.
-    pub fn at(&self) -> Offset {
-        self.at
     }
 }
 
@@ -350,115 +305,5 @@ impl<E: Env> Inner<E> {
             }
             self.env.turn().await;
         }
-    }
-
-    /// Walks a segment from the last indexed batch that begins at or before `from`, or from the start.
-    /// The first read takes `first_bytes`.
-    ///
-    /// An index entry is a hint: if no batch with its offset stands there, the index is thrown away and
-    /// the segment is walked from its start.
-    pub(super) async fn enter(
-        &self,
-        segment: &Rc<Segment<E>>,
-        from: Offset,
-        first_bytes: usize,
-    ) -> Result<Walk<E>, ReadError> {
-        if from <= segment.base {
-            return self.walk_in_steps(segment, 0, segment.base, first_bytes).await;
-        }
-        match self.ensure_index(segment).await {
-            // The index covers everything before the damage.
-            Ok(()) | Err(ReadError::Damaged { .. }) => {}
-            Err(error) => return Err(error),
-        }
-        let found = segment.index.borrow().as_ref().and_then(|index| index.at_or_before(from));
-        let Some((pos, at)) = found else {
-            return self.walk_in_steps(segment, 0, segment.base, first_bytes).await;
-        };
-        let mut walk = self.walk_in_steps(segment, pos.into(), at, first_bytes).await?;
-        if self.shared.bounds.has(Mutant::TrustIndex) {
-            return Ok(walk);
-        }
-        // The caller may not want a long batch. If it does, it checks it.
-        let is_long = |next: &Header| next.size() > first_bytes.max(SKIPPED_BYTES_MAX);
-        if walk.cursor.peek().await?.is_some_and(|next| next.base_offset() == at && is_long(next)) {
-            return Ok(walk);
-        }
-        match walk.cursor.next().await? {
-            Step::Batch(found) if found.batch().base_offset() == at => {
-                walk.ahead = Some(found);
-                Ok(walk)
-            }
-            // The batch itself may be wrong; then the scan finds that.
-            _ => {
-                tracing::warn!(dir = %self.dir.display(), segment = %segment.base, pos,
-                    "an index entry is wrong; the index is rebuilt");
-                *segment.index.borrow_mut() = None;
-                segment.indexed.set(0);
-                self.walk_in_steps(segment, 0, segment.base, first_bytes).await
-            }
-        }
-    }
-
-    /// Walks a segment from the batch with offset `at`, which stands at `pos`.
-    pub(super) async fn walk(
-        &self,
-        segment: &Rc<Segment<E>>,
-        pos: u64,
-        at: Offset,
-    ) -> Result<Walk<E>, ReadError> {
-        self.walk_in_steps(segment, pos, at, 64 << 10).await
-    }
-
-    /// Makes a walk wait for the shard's turn before each long batch: see [`Cursor::take_turns`].
-    pub(super) fn in_turns(&self, mut walk: Walk<E>) -> Walk<E> {
-        walk.cursor.take_turns(&self.shared.scans.long);
-        walk
-    }
-
-    async fn walk_in_steps(
-        &self,
-        segment: &Rc<Segment<E>>,
-        pos: u64,
-        at: Offset,
-        first_bytes: usize,
-    ) -> Result<Walk<E>, ReadError> {
-        let source = self.source_of(segment).await?;
-        let cursor = Cursor::over(source, pos, segment.size.get(), first_bytes);
-        let holes = self.state.borrow().holes;
-        Ok(Walk { segment: segment.clone(), cursor, at, holes, ahead: None })
-    }
-
-    pub(super) async fn source_of(&self, segment: &Rc<Segment<E>>) -> io::Result<Source<E>> {
-        if !segment.is_uncreated.get() {
-            return Ok(Source::Segment(self.file_to_read(segment).await?, segment.clone()));
-        }
-        let all = Vec::from_iter(segment.tail.borrow().bytes(0..segment.size.get())).concat();
-        Ok(Source::Memory(all.into()))
-    }
-
-    /// The next batch of data that must be whole: anything else is damage.
-    pub(super) async fn step(&self, walk: &mut Walk<E>) -> Result<Option<Found>, ReadError> {
-        if let Some(found) = walk.ahead.take() {
-            walk.at = found.batch().next_offset();
-            return Ok(Some(found));
-        }
-        let pos = walk.cursor.pos();
-        let why = match walk.cursor.next().await? {
-            Step::Batch(found) if walk.holes.admit(walk.at, found.batch().base_offset()) => {
-                walk.at = found.batch().next_offset();
-                return Ok(Some(found));
-            }
-            Step::Batch(_) => "a batch of other offsets",
-            Step::End if walk.cursor.is_at_end() => return Ok(None),
-            Step::End => "the file is shorter than it was",
-            Step::Bad(why) => why,
-        };
-        let segment = walk.segment.base;
-        if !walk.segment.gone.get() {
-            tracing::error!(dir = %self.dir.display(), %segment, pos, why,
-                "stored data is damaged; it is not served");
-        }
-        Err(ReadError::Damaged { segment, pos, why })
     }
 }

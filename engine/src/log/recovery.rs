@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
 use self::cases::{Action, Case};
-use self::gaps::{Audit, SegmentFile};
+use self::gaps::{Audit, SegmentFile, unless_unreadable};
 use self::observe::Suspect;
 use super::cursor::{Cursor, Step};
 use super::disk::Promise;
@@ -32,7 +32,7 @@ use super::{Bounds, CheckpointState, Inner, Log, Mutant, Shared, State};
 use crate::batch::Batch;
 use crate::checkpoint::{Checkpoint, SLOTS, Slots};
 use crate::config::LogConfig;
-use crate::env::{Entry, Env, File, Trouble};
+use crate::env::{Entry, Env, File, Trouble, is_unreadable};
 use crate::epochs::Epochs;
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::journal::Place;
@@ -127,6 +127,7 @@ struct Scan<'a, E: Env> {
     epochs: Epochs,
     producers: Producers,
     holes: Holes,
+    has_rising_epochs: bool,
     /// See [`Checkpoint::cut`].
     was_cut: bool,
     /// The checkpoint that counts, and the number of the newest one.
@@ -330,6 +331,7 @@ impl<'a, E: Env> Scan<'a, E> {
             epochs: Epochs::default(),
             producers: Producers::new(config.producer_limits(), Offset::ZERO),
             holes: Holes::NONE,
+            has_rising_epochs: shared.has_rising_epochs && !is_active(StoreMutant::TrustEpochs),
             was_cut: checkpoint.is_none_or(|c| c.cut),
             checkpoint,
             sequence: 0,
@@ -398,7 +400,7 @@ impl<'a, E: Env> Scan<'a, E> {
     async fn trim_padding(&self, audit: &Audit<'_, E>) -> io::Result<()> {
         for (segment, next) in self.segments.iter().zip(self.segments.iter().skip(1)) {
             let file = SegmentFile { base: segment.base, len: segment.size.get() };
-            if let Some(size) = audit.unpadded_len(file, next.base).await? {
+            if let Some(size) = unless_unreadable(audit.unpadded_len(file, next.base).await)? {
                 segment.file(self.env, self.dir).await?.resize(size).await?;
                 segment.size.set(size);
                 segment.close();
@@ -568,10 +570,20 @@ impl<'a, E: Env> Scan<'a, E> {
         cursor.take_turns(self.long);
         let fault = loop {
             let pos = cursor.pos();
-            let fault = match cursor.next().await? {
+            let step = match cursor.next().await {
+                Err(error) if is_unreadable(&error) => {
+                    return Err(self.damaged(segment, pos, "the device cannot read it", None));
+                }
+                step => step?,
+            };
+            let fault = match step {
                 Step::End => break None,
                 Step::Bad(fault) => Some(fault),
                 Step::Batch(found) if self.holes.admit(self.end, found.batch().base_offset()) => {
+                    let latest = self.epochs.latest().filter(|_| self.has_rising_epochs);
+                    if latest.is_some_and(|it| found.batch().leader_epoch() < it.epoch) {
+                        return Err(self.damaged(segment, pos, "the leader epoch falls", None));
+                    }
                     self.take(segment, &found.batch());
                     self.recovered.scanned_bytes += found.range.len() as u64;
                     None
@@ -635,7 +647,10 @@ impl<'a, E: Env> Scan<'a, E> {
             expected: self.end,
             holes: self.holes,
         };
-        let (case, action) = cases::decide(suspect.observe().await?);
+        let Some(observed) = unless_unreadable(suspect.observe().await.map(Some))? else {
+            return Err(self.damaged(segment, self.pos, "the device cannot read it", None));
+        };
+        let (case, action) = cases::decide(observed);
         self.recovered.case = Some(case);
         let cuts = self.bounds.has(Mutant::CutDamage);
         match action {

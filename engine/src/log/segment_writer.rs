@@ -4,13 +4,15 @@
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures_lite::future::or;
+use nix::errno::Errno;
 
 use super::disk::blocks_added;
 use super::writer::{FULL_PAUSE, WRITE_BACK_BYTES, WRITE_BACK_SYNCED_BYTES};
 use super::{AppendError, Durability, Inner, Mutant, Status};
-use crate::env::{BLOCK_ALIGN, Env, File, Open, Trouble};
+use crate::env::{BLOCK_ALIGN, Env, File, Open, Trouble, is_unreadable};
 use crate::ids::Offset;
 use crate::segment::output::Output;
 use crate::segment::tail::Write;
@@ -19,6 +21,8 @@ use crate::wait::Turn;
 
 /// One reservation takes at most this part of the volume's free space.
 const RESERVED_SHARE: u64 = 256;
+/// How long the writer waits for the repair of a last block that it cannot read. Then the device counts as failed.
+const REPAIR_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The writer. A retired log has one too, while that works: the journal has acknowledged its batches, and its
 /// directory may be opened again.
@@ -119,7 +123,7 @@ impl<E: Env> Inner<E> {
         }
         let how = if segment.is_uncreated.get() { Open::Create } else { Open::Write };
         let file = self.env.open_file(&log_path(&self.dir, segment.base), how).await?;
-        let end = segment.tail.borrow().unwritten_from().unwrap_or(segment.size.get());
+        let end = segment.written_bytes();
         if how == Open::Write && self.is_direct() && !segment.has_had_output.get() {
             // A write of the previous process may have landed after this one's recovery.
             file.await_stale_writes().await;
@@ -127,8 +131,24 @@ impl<E: Env> Inner<E> {
                 file.resize(end).await?;
             }
         }
-        let output = Output::new(file, end, self.is_direct(), self.env.now()).await?;
-        Ok(segment.keep_output(output))
+        let later = || io::Error::from(Errno::EAGAIN);
+        match Output::new(file, end, self.is_direct(), self.env.now()).await {
+            Ok(_) if segment.is_patching.get() => Err(later()),
+            Ok(output) => {
+                segment.failed_reads.set(0);
+                Ok(segment.keep_output(output))
+            }
+            // The next write repeats the last block.
+            Err(error)
+                if is_unreadable(&error)
+                    && FULL_PAUSE * segment.failed_reads.get() < REPAIR_WAIT_MAX =>
+            {
+                segment.failed_reads.update(|count| count + 1);
+                self.note_damage(segment, end - 1, "the device cannot read it");
+                Err(later())
+            }
+            Err(error) => Err(error),
+        }
     }
 
     async fn write_batches(

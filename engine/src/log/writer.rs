@@ -25,6 +25,7 @@ use crate::journal::{At, Kind};
 use crate::segment::Segment;
 use crate::segment::index::Index;
 use crate::segment::markers::Ended;
+use crate::segment::offset_gaps::KnownGaps;
 use crate::time::Timestamp;
 use crate::wait::Watch;
 
@@ -393,6 +394,11 @@ impl<E: Env> State<E> {
     fn note(&mut self, segment: &Segment<E>, header: &Header, batch: &Checked<'_>, now: Timestamp) {
         let (at, pos, len) = (header.base_offset(), segment.size.get(), header.size() as u64);
         assert!(self.holes.admit(self.end, at), "batches follow each other");
+        if at != self.end
+            && let KnownGaps::InMemory(gaps) = &mut *segment.gaps.borrow_mut()
+        {
+            gaps.on_gap(pos, at);
+        }
         self.epochs.assign(header.leader_epoch(), at).expect("there is room for it");
         self.producers.update_stamped(header, batch.end_marker(), self.ages.time_of(at, now));
         if let Some(index) = &mut *segment.index.borrow_mut()

@@ -209,6 +209,12 @@ impl Index {
         Some((entry.pos, entry.offset))
     }
 
+    /// Position and base offset of the first indexed batch behind `pos`.
+    pub(crate) fn behind(&self, pos: u64) -> Option<(u32, Offset)> {
+        let after = self.entries.partition_point(|entry| u64::from(entry.pos) <= pos);
+        self.entries.get(after).map(|entry| (entry.pos, entry.offset))
+    }
+
     /// Where to start scanning for the first batch whose largest timestamp is at least `at`.
     pub fn for_time(&self, at: Timestamp) -> Option<(u32, Offset)> {
         let after = self.entries.partition_point(|entry| entry.max_before < at);

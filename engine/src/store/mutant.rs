@@ -1,6 +1,6 @@
 //! The mutants of a store. A test switches one on with [`crate::mutants::with`].
 
-/// One bug of direct writes, or of the journal's checkpoint.
+/// One bug of direct writes, of the journal's checkpoint, or of the checks of stored batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum StoreMutant {
@@ -20,6 +20,12 @@ pub enum StoreMutant {
     DamageAsTorn,
     /// A flush counts although the device has failed while it ran.
     TrustLateFlush,
+    /// A stored leader epoch is not checked.
+    TrustEpochs,
+    /// A base offset is not checked where compaction may have left gaps.
+    TrustOffsets,
+    /// A block that cannot be read is not noted for a repair.
+    UnreadableIsNoDamage,
 }
 
 impl StoreMutant {

@@ -7,6 +7,7 @@ mod lookups;
 mod model;
 mod owners;
 mod races;
+mod repair;
 mod reserve;
 mod setbacks;
 mod store;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use engine::batch::{Checked, check_trusted};
 use engine::env::{Env, Queue, Slice};
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
-use engine::log::{AppendError, Chunk, Limit, ReadError, ReplicateError, TruncateError};
+use engine::log::{AppendError, Chunk, Limit, ReadError, ReplicateError};
 
 use super::newcomers::Newcomers;
 use super::notices::Copied;
@@ -137,9 +137,9 @@ impl<E: Env> Partition<E> {
             ReadError::OutOfRange { start, end, .. } => {
                 FetchFault::OutOfRange { start: *start, end: *end }
             }
-            ReadError::Damaged { .. } | ReadError::Undecodable(_) | ReadError::Device(_) => {
-                let is_damaged = matches!(error, ReadError::Damaged { .. });
-                self.0.is_damaged.set(self.0.is_damaged.get() || is_damaged);
+            // The log has reported it.
+            ReadError::Damaged { .. } => FetchFault::Storage,
+            ReadError::Undecodable(_) | ReadError::Device(_) => {
                 tracing::error!(id = %self.log().identity(), %error,
                     "a log cannot be read for a replica");
                 FetchFault::Storage
@@ -325,11 +325,7 @@ impl<E: Env> Partition<E> {
     async fn prepare(&self, preparation: Preparation) -> Prepared {
         let cut = match preparation {
             Preparation::Truncate(to) => {
-                let cut = self.log().truncate_to(to).await;
-                if let Err(TruncateError::Unreadable(ReadError::Damaged { .. })) = cut {
-                    self.0.is_damaged.set(true);
-                }
-                cut.map(drop).map_err(Box::from)
+                self.log().truncate_to(to).await.map(drop).map_err(Box::from)
             }
             Preparation::Restart(at) => {
                 let restarted = self.log().restart_at(at).await;

@@ -16,7 +16,8 @@ use nix::libc;
 use super::device::Device;
 use super::{RealEnv, space_of, syscalls};
 use crate::env::descriptor::Descriptor;
-use crate::env::{self, Env, Gone, Open, Piece, Region, Slice, Space};
+use crate::env::memory::Pages;
+use crate::env::{self, BLOCK_ALIGN, Env, Gone, Open, Piece, Region, Slice, Space};
 use crate::histogram::Histogram;
 use crate::time::Instant;
 use crate::wait::Turn;
@@ -305,6 +306,24 @@ impl env::File for RealFile {
     fn bypass_cache(&self) -> bool {
         self.is_direct.set(syscalls::bypass_cache(&self.file));
         self.is_direct.get()
+    }
+
+    async fn read_uncached(&self, pos: u64, len: usize) -> io::Result<Slice> {
+        let skip = pos as usize % BLOCK_ALIGN;
+        let (mut pages, is_direct) = (Pages::new(skip + len)?, self.is_direct.get());
+        let read = move |file: &File| {
+            if !is_direct {
+                syscalls::evict_range(file, pos - skip as u64, pages.len());
+            }
+            syscalls::read_blocks(file, &mut pages, pos - skip as u64).map(|read| (pages, read))
+        };
+        let _permit = self.device.reads.take().await;
+        let (pages, read) = self.apart(read).await.map_err(counted)?;
+        Ok(Slice::from(pages).part(skip.min(read)..read.min(skip + len)))
+    }
+
+    async fn evict(&self) {
+        self.apart(syscalls::evict).await;
     }
 
     async fn await_stale_writes(&self) {

@@ -72,6 +72,26 @@ pub(super) fn evict(file: &File) {
     let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
 }
 
+/// The same for the pages of a range.
+pub(super) fn evict_range(file: &File, pos: u64, len: usize) {
+    let _ = posix_fadvise(file, pos as i64, len as i64, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+}
+
+/// Fills aligned memory from an aligned position, up to the end of the file. Returns the number of bytes.
+pub(super) fn read_blocks(file: &File, into: &mut [u8], pos: u64) -> io::Result<usize> {
+    use std::os::unix::fs::FileExt;
+    let mut done = 0;
+    while done < into.len() && done.is_multiple_of(BLOCK_ALIGN) {
+        match file.read_at(&mut into[done..], pos + done as u64) {
+            Ok(0) => break,
+            Ok(read) => done += read,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(done)
+}
+
 /// As many of `parts` as one call takes, without the first `skip` bytes of the first.
 pub(super) fn vectors(parts: &[impl Deref<Target = [u8]>], mut skip: usize) -> Vec<libc::iovec> {
     let parts = parts.iter().take(libc::UIO_MAXIOV as usize);

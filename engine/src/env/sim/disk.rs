@@ -150,6 +150,9 @@ pub(super) enum Arrival {
 /// Longest file, in bytes. Its blocks are counted one by one.
 const FILE_BYTES_MAX: u64 = 64 << 30;
 
+/// The bytes of a block that cannot be read.
+const BAD_BYTES: u64 = 4 << 10;
+
 const KEPT: &str = "what is open or in flight keeps its inode";
 
 #[derive(Clone)]
@@ -160,6 +163,8 @@ struct Inode {
     open: usize,
     /// When it was last written to.
     modified: Timestamp,
+    /// The positions of the blocks that cannot be read until they are written as a whole.
+    bad_blocks: Vec<u64>,
 }
 
 /// All that was on a disk at one moment.
@@ -349,6 +354,19 @@ impl Disk {
         inode.is_some_and(|inode| inode.content.rot(bit))
     }
 
+    /// Makes the block that holds a byte unreadable; false if there is no such file or byte.
+    pub(super) fn spoil(&mut self, path: &Path, pos: u64) -> bool {
+        let inode = self.tree.find(path).ok().and_then(|id| self.inodes.get_mut(&id));
+        let inode = inode.filter(|inode| pos < inode.content.len());
+        inode.map(|inode| inode.bad_blocks.push(pos - pos % BAD_BYTES)).is_some()
+    }
+
+    /// Whether a file exists and has no bad block.
+    pub(super) fn is_readable(&self, path: &Path) -> bool {
+        let inode = self.tree.find(path).ok().and_then(|id| self.inodes.get(&id));
+        inode.is_some_and(|inode| inode.bad_blocks.is_empty())
+    }
+
     /// Moves a file or directory out of its place durably; false if there is none.
     pub(super) fn orphan(&mut self, path: &Path) -> bool {
         let to = format!("/lost+found-{}", self.tree.next_change());
@@ -432,15 +450,25 @@ impl Disk {
                 self.inodes_mut(file).flush(pos..pos + bytes.len() as u64);
             }
             Op::Read { file, pos, len } => {
+                let end = (pos + len as u64).min(self.inodes_mut(file).len());
+                if self.inodes[&file].bad_blocks.iter().any(|&at| at < end && pos < at + BAD_BYTES)
+                {
+                    return Err(Errno::EIO.into());
+                }
                 return Ok(Done::Bytes(self.inodes_mut(file).read(pos, len)));
             }
             Op::Put { file, bytes, pos, .. } | Op::PutDirect { file, bytes, pos } => {
-                self.put(file, &bytes, pos)?
+                self.put(file, &bytes, pos)?;
+                let is_left = |&at: &u64| at < pos || at + BAD_BYTES > pos + bytes.len() as u64;
+                self.inodes.get_mut(&file).expect(KEPT).bad_blocks.retain(is_left);
             }
             Op::Sync { file, upto } => self.inodes_mut(file).sync(upto),
             Op::Len { file } => return Ok(Done::Len(self.inodes_mut(file).len())),
             Op::Truncate { len, .. } if len > FILE_BYTES_MAX => return Err(Errno::EFBIG.into()),
-            Op::Truncate { file, len } => self.inodes_mut(file).truncate(len),
+            Op::Truncate { file, len } => {
+                self.inodes_mut(file).truncate(len);
+                self.inodes.get_mut(&file).expect(KEPT).bad_blocks.retain(|at| *at < len);
+            }
             Op::Allocate { file, pos, len } => self.allocate(file, pos, len)?,
             Op::Open { path, how } => return Ok(Done::Opened(self.open(&path, how)?)),
             Op::CreateDir { path } => drop(self.tree.create(&path, true)?),
@@ -510,7 +538,8 @@ impl Disk {
             Open::Create => {
                 let id = self.tree.create(path, false)?;
                 let (path, content) = (rooted(path), Content::default());
-                let inode = Inode { path, content, open: 0, modified: self.wall };
+                let inode =
+                    Inode { bad_blocks: Vec::new(), path, content, open: 0, modified: self.wall };
                 self.inodes.insert(id, inode);
                 id
             }

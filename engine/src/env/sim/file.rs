@@ -128,6 +128,13 @@ impl File for SimFile {
         }
     }
 
+    async fn read_uncached(&self, pos: u64, len: usize) -> io::Result<Slice> {
+        match self.start(Op::Read { file: self.id, pos, len }).await? {
+            Done::Bytes(bytes) => Ok(bytes.into()),
+            other => unreachable!("a read ended as {other:?}"),
+        }
+    }
+
     fn sync(&self) -> impl Future<Output = io::Result<()>> {
         // The sync covers the changes made before this call.
         let upto = self.node.next_change(self.life, self.id);

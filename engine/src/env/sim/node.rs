@@ -346,6 +346,18 @@ impl SimDisk {
         self.with(|disk| disk.rot(path, bit))
     }
 
+    /// Makes reads of the block that holds a byte fail with EIO, until all of it is written again; false if the file
+    /// does not reach so far.
+    pub fn spoil(&self, path: &Path, pos: u64) -> bool {
+        self.0.note(format_args!("byte {pos} of {path:?} cannot be read"));
+        self.with(|disk| disk.spoil(path, pos))
+    }
+
+    /// Whether a file exists and has no block that [`SimDisk::spoil`] has made unreadable.
+    pub fn is_readable(&self, path: &Path) -> bool {
+        self.with(|disk| disk.is_readable(path))
+    }
+
     /// Takes a file or directory away, as fsck or an operator does; false if there is none.
     pub fn orphan(&self, path: &Path) -> bool {
         self.0.note(format_args!("{path:?} is taken away"));

@@ -10,7 +10,7 @@ use futures_lite::future::try_zip;
 use super::super::frame::{Entry, HEAD_BYTES, entries};
 use super::Replayed;
 use super::scan::Found;
-use crate::env::{Env, File, Open, Slice, patiently};
+use crate::env::{Env, File, Open, Slice, is_unreadable, patiently};
 use crate::ids::Offset;
 use crate::segment::log_path;
 
@@ -96,7 +96,10 @@ async fn restore<E: Env>(
         (run, pieces) = pieces.split_at(1 + pieces.windows(2).take_while(|it| follows(it)).count());
         let start = |piece: &Piece<'_>| (piece.pos - first.pos) as usize;
         let len = (run[run.len() - 1].end() - first.pos) as usize;
-        let found = file.read_at(first.pos, len).await?;
+        let found = match file.read_at(first.pos, len).await {
+            Err(error) if is_unreadable(&error) => Vec::new().into(),
+            found => found?,
+        };
         let is_lacked = |piece: &&Piece<'_>| {
             !found.get(start(piece)..).is_some_and(|rest| rest.starts_with(piece.bytes))
         };

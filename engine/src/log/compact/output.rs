@@ -12,6 +12,7 @@ use crate::ids::Offset;
 use crate::log::{Inner, Mutant};
 use crate::segment::index::Index;
 use crate::segment::markers::Ended;
+use crate::segment::offset_gaps::{KnownGaps, OffsetGaps};
 use crate::segment::{Anew, Segment, Stage};
 use crate::time::Timestamp;
 
@@ -20,7 +21,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// The segments that replace a group. Batches can grow when they are compressed anew, and positions
 /// have 32 bits, so there may be several.
-pub(super) struct Output<'a, E: Env> {
+pub(in crate::log) struct Output<'a, E: Env> {
     log: &'a Inner<E>,
     /// The offsets of the group.
     span: Range<Offset>,
@@ -88,6 +89,7 @@ struct Part<E: Env> {
     /// Length of the file.
     pos: u64,
     index: Index,
+    gaps: OffsetGaps,
     first_timestamp: Option<Timestamp>,
 }
 
@@ -99,7 +101,8 @@ impl<E: Env> Part<E> {
         log.env.remove_if_there(&path).await?;
         let open = log.env.open_file(&path, Open::Create).await?;
         let (buffer, index) = (Vec::new(), Index::new(interval));
-        Ok(Part { base, end: base, open, buffer, pos: 0, index, first_timestamp: None })
+        let gaps = OffsetGaps::default();
+        Ok(Part { base, end: base, open, buffer, pos: 0, index, gaps, first_timestamp: None })
     }
 
     /// Bytes of batches so far.
@@ -113,6 +116,9 @@ impl<E: Env> Part<E> {
         let (pos, latest) = (self.bytes() as u32, batch.max_timestamp());
         self.index.on_batch(batch.base_offset(), pos, bytes.len() as u32, latest);
         Ended::by(&batch).into_iter().for_each(|ended| self.index.on_marker(ended));
+        if batch.base_offset() != self.end {
+            self.gaps.on_gap(pos.into(), batch.base_offset());
+        }
         self.first_timestamp.get_or_insert(latest);
         self.end = batch.next_offset();
         self.buffer.extend_from_slice(bytes);
@@ -150,6 +156,7 @@ impl<E: Env> Part<E> {
         if latest.is_some() {
             segment.latest.set((size, latest));
         }
+        segment.gaps.replace(KnownGaps::InMemory(std::mem::take(&mut self.gaps)));
         segment.indexed.set(size);
         *segment.index.borrow_mut() = Some(std::mem::replace(&mut self.index, Index::new(0)));
         Ok(segment)

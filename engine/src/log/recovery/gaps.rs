@@ -21,7 +21,7 @@ use super::observe::Suspect;
 use super::{Extent, OpenError};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::checkpoint::{Checkpoint, Slots};
-use crate::env::{Env, File, Open};
+use crate::env::{Env, File, Open, is_unreadable};
 use crate::epochs::Epochs;
 use crate::ids::{LeaderEpoch, Offset};
 use crate::log::cursor::{Cursor, Step};
@@ -45,6 +45,11 @@ impl SegmentFile {
     fn may_be_padded(self) -> bool {
         self.len > 0 && self.len.is_multiple_of(SECTOR)
     }
+}
+
+/// A finding, or none if a bad block hides it. That is damage, which the scan or a read reports.
+pub(super) fn unless_unreadable<T>(found: io::Result<Option<T>>) -> io::Result<Option<T>> {
+    found.or_else(|error| if is_unreadable(&error) { Ok(None) } else { Err(error) })
 }
 
 /// Offsets that no segment has.
@@ -146,7 +151,7 @@ impl<E: Env> Audit<'_, E> {
             let next = segments.get(at + 1).map(|next| next.base);
             let required = next.map_or(end, |next| next.min(durable_end));
             if required > self.start() {
-                gaps.extend(self.gap_after(segment, required, next).await?);
+                gaps.extend(unless_unreadable(self.gap_after(segment, required, next).await)?);
             }
         }
         Ok(gaps)
