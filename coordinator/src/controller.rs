@@ -1,7 +1,7 @@
 //! The controller: the machine that owns the cluster's metadata.
 //!
 //! Its hard state is a [`Cluster`] and its records are [`Record`]s. Its soft state is the time of
-//! the last contact with each broker ([`Soft`]). Rules and messages follow Kafka's controller
+//! the last contact with each broker, and its last [`Report`] ([`Soft`]). Rules and messages follow Kafka's controller
 //! (`ReplicationControlManager`, `ClusterControlManager`, `BrokerHeartbeatManager`,
 //! `ConfigurationControlManager`, `ControllerApis`). Refusals are domain values that `net` maps to
 //! error codes. One request's records are appended together, so a request is stored whole or not at
@@ -45,6 +45,8 @@ mod producer_ids;
 mod random;
 mod reassignments;
 mod refusal;
+mod report;
+mod reports;
 mod request;
 mod rules;
 mod topics;
@@ -54,10 +56,11 @@ pub use access::edit::{AccessEdit, Edited};
 pub use access::{ITERATIONS_MIN, admit_access};
 pub use links::{CLIENT_BYTES_MAX, LinkChange, SourceTopic, Transition};
 pub use liveness::Soft;
-pub use mutant::Mutant;
+pub use mutant::{HealingMutant, Mutant};
 pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name, is_internal};
 pub use past::{Past, RUNS_MAX};
 pub use refusal::{Refusal, Why};
+pub use report::{DirReport, DirState, LogEnd, LogReport, Report};
 pub use request::*;
 pub use rules::Rules;
 
@@ -91,7 +94,8 @@ impl Machine for Controller {
                 Reply::Heartbeat(liveness::heartbeat(seen, soft, heartbeat, records))
             }
             Request::AlterPartitions { broker, epoch, partitions } => {
-                Reply::AlteredPartitions(isr::alter(seen, broker, epoch, partitions, records))
+                let altered = isr::alter(seen, &soft.reports, broker, epoch, partitions, records);
+                Reply::AlteredPartitions(altered)
             }
             Request::NewTerms { broker, epoch, partitions } => {
                 Reply::NewTerms(isr::renew_leaderships(seen, broker, epoch, &partitions, records))

@@ -13,11 +13,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use engine::env::Env;
-use engine::ids::{BrokerId, Offset};
+use engine::ids::{BrokerEpoch, BrokerId, Offset};
 use engine::wait::Closed;
 
 use crate::config::Config;
-use crate::controller::{Reply, Request};
+use crate::controller::{DirState, Reply, Report, Request};
 use crate::image::Image;
 use crate::quorum::outbox::Outbox;
 use crate::quorum::since::Since;
@@ -103,6 +103,26 @@ impl<E: Env> Metadata<E> {
         self.0.control.request(request).await
     }
 
+    /// Gives the controller the report of a heartbeat, before that heartbeat's [request](Metadata::request).
+    pub fn on_report(&self, report: Report) {
+        self.0.control.tell(|soft| soft.on_report(report));
+    }
+
+    /// The process of a broker's session has ended. An active controller fences it.
+    pub fn on_broker_death(&self, broker: BrokerId, epoch: BrokerEpoch) {
+        self.0.control.tell(|soft| soft.on_death(broker, epoch));
+    }
+
+    /// The process of the `leader` has ended. Returns when an election has begun, or the usual timeout has come.
+    pub async fn on_leader_death(&self, leader: BrokerId) {
+        self.0.quorum.replace(leader).await;
+    }
+
+    /// Tells the state of this node's disk, each time that it is examined. With a stalled one it gives up the lead.
+    pub fn on_disk(&self, state: DirState) {
+        self.0.quorum.on_disk(state == DirState::Lagging, state == DirState::Stalled);
+    }
+
     /// The newest committed image.
     pub fn image(&self) -> Arc<Image> {
         self.0.published.image()
@@ -150,7 +170,7 @@ impl<E: Env> Metadata<E> {
     }
 
     /// Whether this node receives new entries. A node that waits for its vote, has lost it or has a
-    /// full device does not, so its metadata stays unchanged.
+    /// full or stalled device does not, so its metadata stays unchanged.
     pub fn gets_entries(&self) -> bool {
         self.0.quorum.gets_entries()
     }

@@ -64,6 +64,7 @@ pub mod since;
 mod snapshots;
 mod status;
 mod storage;
+mod succession;
 mod ticks;
 pub mod types;
 mod wire;
@@ -159,7 +160,7 @@ pub enum OpenError {
     #[error(transparent)]
     Entries(#[from] LogError),
     /// Snapshots and log together do not reach from the beginning to the end.
-    #[error("entries from {from} on are missing: the log begins at {first}")]
+    #[error("entries from {from} on are missing: the log begins at {first}. {}", log::RESTORE)]
     Gap {
         /// Where the newest whole snapshot ends.
         from: u64,
@@ -225,6 +226,8 @@ struct Inner<E: Env, S: Memory> {
     turn: Lock<()>,
     /// Held for all steps of a change of the voters.
     changing: Lock<()>,
+    /// One above the last term whose lead it has given up.
+    resigned: Watch,
     /// Closed when this ends.
     ended: Watch,
     /// The reason, if it stopped unexpectedly.
@@ -329,6 +332,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             log: log.clone(),
             snapshots: snapshots.clone(),
             is_full: Cell::new(false),
+            is_lagging: Cell::new(false),
+            is_stalled: Cell::new(false),
             incoming: RefCell::default(),
             heard_at: Watch::new(0),
         };
@@ -347,6 +352,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             outbox,
             turn: Lock::new(()),
             changing: Lock::new(()),
+            resigned: Watch::new(0),
             ended: Watch::new(0),
             why: RefCell::default(),
             photographed: Cell::new(log.record_bytes() - opened.replayed_bytes),
@@ -461,6 +467,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         let last = *inner.state.last.borrow();
         let leads = leads
             && metrics.vote.committed
+            && inner.resigned.value() != term + 1
             && metrics.state == ServerState::Leader
             && last.is_some_and(|last| term_of(&last) == term);
         Ok((leads && self.lease_left(&metrics) > Duration::ZERO).then_some(term))
@@ -490,7 +497,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         let applied = async {
             let _ = self.0.state.applied.reach(self.0.state.applied.value() + 1).await;
         };
-        let either = futures_lite::future::or(changed, applied);
+        let resigned = async { _ = self.0.resigned.reach(self.0.resigned.value() + 1).await };
+        let either = futures_lite::future::or(changed, futures_lite::future::or(applied, resigned));
         let end = self.0.env.now().after(lease);
         match known && lease > Duration::ZERO {
             true => futures_lite::future::or(either, self.0.env.sleep_until(end)).await,

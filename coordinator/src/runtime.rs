@@ -57,6 +57,8 @@ struct Inner<E: Env, M: Machine> {
     replaying: Cell<bool>,
     /// A replay has found other bytes than were written, or none.
     is_damaged: Cell<bool>,
+    /// The log has noted that damage, so a repair may mend it.
+    is_repairable: Cell<bool>,
     /// Rises with each replay that has ended.
     replays: Watch,
 }
@@ -134,6 +136,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
             journal,
             replaying: Cell::new(true),
             is_damaged: Cell::new(false),
+            is_repairable: Cell::new(false),
             replays: Watch::new(0),
         }));
         env.spawn(Queue::Request, load(runtime.0.clone()));
@@ -156,6 +159,16 @@ impl<E: Env, M: Machine> Runtime<E, M> {
     pub async fn ends_damaged(&self) -> bool {
         self.0.driver.ended().await;
         self.0.is_damaged.get()
+    }
+
+    /// Whether it has ended for damage that a [repair](engine::log::repair) of its log may mend.
+    pub fn is_repairable(&self) -> bool {
+        self.0.is_repairable.get()
+    }
+
+    /// Whether both are handles of one machine.
+    pub fn is_same(&self, other: &Self) -> bool {
+        Rc::ptr_eq(&self.0, &other.0)
     }
 
     /// Waits until it serves, or has ended.
@@ -366,6 +379,7 @@ async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
             // and answers NOT_COORDINATOR until the next leader epoch): a retry would read the same
             // bytes. The next leader reads another replica.
             tracing::error!(%error, "a coordinator cannot load a partition");
+            inner.is_repairable.set(matches!(error, ReplayError::Read(ReadError::Damaged { .. })));
             inner.is_damaged.set(matches!(
                 error,
                 ReplayError::Read(ReadError::Damaged { .. } | ReadError::Device(_))

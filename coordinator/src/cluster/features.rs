@@ -63,6 +63,10 @@ pub const LINK_VERSION: &str = "link.version";
 /// all releases store it with the registration.
 pub const UNSYNCED_BY_DEFAULT: &str = "ringbolt.unsynced.by.default";
 
+/// Listed in the same way by a broker whose last run did not stop cleanly. Its heartbeats report the logs that an
+/// election waits for.
+pub const STARTED_UNCLEAN: &str = "ringbolt.started.unclean";
+
 const fn feature(name: &'static str, min: i16, max: i16, initial: i16) -> Feature {
     Feature { name, range: FeatureRange { min, max }, initial }
 }

@@ -5,9 +5,10 @@
 //! that can lose them ([`Loss`]).
 
 use engine::ids::BrokerId;
-use engine::mutants::armed;
+use engine::mutants::{armed, is_active};
 
-use super::{Loss, Mutant, Rules};
+use super::{HealingMutant, Loss, Mutant, Rules};
+use crate::cluster::features::STARTED_UNCLEAN;
 use crate::cluster::{Cluster, Partition, Replicas, min_isr, nobody};
 
 /// The brokers that may lead.
@@ -33,6 +34,12 @@ impl<'a> Candidates<'a> {
         Some(broker) != self.except && (Some(broker) == self.also || known())
     }
 
+    /// Whether the broker's present run began after a crash.
+    fn has_crashed(&self, broker: BrokerId) -> bool {
+        self.cluster.broker(broker).is_some_and(|it| it.features.contains_key(STARTED_UNCLEAN))
+            && !is_active(HealingMutant::LogsNotCompared)
+    }
+
     /// Whether the broker may keep leading partitions that no other broker can lead.
     fn can_stay(&self, broker: BrokerId) -> bool {
         let unfenced = self.cluster.broker(broker).is_some_and(|known| !known.fenced);
@@ -49,6 +56,8 @@ pub(super) enum Election {
     Preferred,
     /// As usual, else any live replica.
     Unclean,
+    /// This replica, which is in sync or has been compared with the eligible ones.
+    Chosen(BrokerId),
 }
 
 impl Election {
@@ -73,6 +82,8 @@ pub(super) struct Target {
     /// A broker that leaves is no longer eligible either, unless it is the last of all.
     pub forgotten: bool,
     pub election: Election,
+    /// A replica that has crashed is not elected before its log has been compared: see [`super::reports`].
+    pub awaits_logs: bool,
     pub mutant: Option<Mutant>,
 }
 
@@ -96,6 +107,7 @@ impl Target {
             spent: false,
             forgotten: false,
             election,
+            awaits_logs: true,
             mutant,
         }
     }
@@ -218,7 +230,23 @@ impl Target {
         eligible: impl Fn(&[BrokerId]) -> Vec<BrokerId>,
         candidates: &Candidates<'_>,
     ) -> Elected {
-        let in_sync = |one: &BrokerId| isr.contains(one) && candidates.can_lead(*one);
+        if let Election::Chosen(leader) = self.election
+            && candidates.can_lead(leader)
+        {
+            let clean = !(isr.is_empty() && eligible(&isr).is_empty());
+            let isr = if isr.contains(&leader) { isr } else { vec![leader] };
+            return Elected { leader: Some(leader), isr, clean };
+        }
+        // A broker leaves each ISR that has a leader when it registers, and a leader has taken it back.
+        let waits = |one: &BrokerId| {
+            let is_proven = before.leader.is_some() && self.isr.contains(one);
+            self.awaits_logs
+                && !is_proven
+                && self.replicas.len() > 1
+                && candidates.has_crashed(*one)
+        };
+        let in_sync =
+            |one: &BrokerId| isr.contains(one) && candidates.can_lead(*one) && !waits(one);
         let preferred = self.replicas.first().filter(|_| self.election == Election::Preferred);
         let leader = preferred
             .filter(|one| in_sync(one))
@@ -228,7 +256,7 @@ impl Target {
             return Elected { leader: Some(*leader), isr, clean: true };
         }
         let elr = eligible(&isr);
-        if let Some(leader) = elr.iter().find(|one| candidates.can_lead(**one)) {
+        if let Some(leader) = elr.iter().find(|one| candidates.can_lead(**one) && !waits(one)) {
             return Elected { leader: Some(*leader), isr: vec![*leader], clean: true };
         }
         let stays = before.leader.filter(|one| isr.contains(one) && candidates.can_stay(*one));
@@ -240,6 +268,9 @@ impl Target {
                 armed(self.mutant) == Some(Mutant::FencedLastLeader) || candidates.can_lead(*one);
             isr.is_empty() && elr.is_empty() && self.replicas.contains(one) && alive
         });
+        if isr.iter().chain(&elr).chain(&last).any(|one| candidates.can_lead(*one) && waits(one)) {
+            return Elected { leader: None, isr, clean: true };
+        }
         // A replica that is still being added may have nothing at all.
         let alive = self.replicas.iter().copied().filter(|one| candidates.can_lead(*one));
         let anybody = || alive.min_by_key(|one| self.adding.contains(one));

@@ -63,15 +63,15 @@ impl<'a> Changes<'a> {
         most: usize,
         target: impl Fn(&Partition, &Rules) -> Option<Target>,
     ) {
-        self.sweep_topics(candidates, most, |_, partition, rules| target(partition, rules));
+        self.sweep_topics(candidates, most, |_, _, partition, rules| target(partition, rules));
     }
 
-    /// The same for a `target` that depends on the topic.
-    fn sweep_topics(
+    /// The same for a `target` that depends on the topic or the partition's id.
+    pub fn sweep_topics(
         &mut self,
         candidates: &Candidates<'_>,
         most: usize,
-        target: impl Fn(&Topic, &Partition, &Rules) -> Option<Target>,
+        target: impl Fn(&Topic, TopicPartition, &Partition, &Rules) -> Option<Target>,
     ) {
         let Observed { hard, config, .. } = self.seen;
         for topic in hard.topics() {
@@ -81,10 +81,11 @@ impl<'a> Changes<'a> {
                     return;
                 }
                 let rules = rules.get_or_insert_with(|| Rules::of(topic, hard, config));
-                let settled = target(topic, before, rules)
+                let id = TopicPartition { topic: topic.id, partition };
+                let settled = target(topic, id, before, rules)
                     .and_then(|target| target.settle(before, rules, candidates));
                 if let Some(after) = settled {
-                    self.put(TopicPartition { topic: topic.id, partition }, after);
+                    self.put(id, after);
                 }
             }
         }
@@ -116,7 +117,7 @@ impl<'a> Changes<'a> {
         let has_synced = |topic: &Topic| {
             durability::syncs(seen, broker, durability::flush_messages(&topic.overrides, usual))
         };
-        self.sweep_topics(&candidates, usize::MAX, |topic, before, rules| {
+        self.sweep_topics(&candidates, usize::MAX, |topic, _, before, rules| {
             before.replicas.contains(&broker).then(|| Target {
                 leaves,
                 lost: match lost {

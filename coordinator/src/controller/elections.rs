@@ -80,7 +80,9 @@ fn elect_one(
         ElectionKind::Preferred => Election::Preferred,
         ElectionKind::Unclean => Election::Unclean,
     };
-    let target = Target::of(before, election, seen.config.mutant);
+    // An operator who asks for an unclean election waits for no comparison.
+    let awaits_logs = kind == ElectionKind::Preferred;
+    let target = Target { awaits_logs, ..Target::of(before, election, seen.config.mutant) };
     let rules = Rules::of(topic, seen.hard, seen.config);
     match target.settle(before, &rules, &Candidates::of(seen.hard)) {
         Some(after) if after.leader != before.leader => {

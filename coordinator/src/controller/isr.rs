@@ -6,6 +6,8 @@ use engine::mutants::armed;
 
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
+use super::report::DirState;
+use super::reports::Reports;
 use super::{AlteredPartitions, Controller, IsrChange, Loss, Mutant, Refusal, Rules, Why, brokers};
 use crate::cluster::{Partition, PartitionEpoch};
 use crate::machine::Observed;
@@ -13,6 +15,7 @@ use crate::records::Record;
 
 pub(super) fn alter(
     seen: Observed<'_, Controller>,
+    reports: &Reports,
     broker: BrokerId,
     epoch: BrokerEpoch,
     wanted: Vec<IsrChange>,
@@ -22,7 +25,7 @@ pub(super) fn alter(
     let mut changes = Changes::new(seen);
     let altered = wanted
         .into_iter()
-        .map(|wanted| (wanted.partition, alter_one(seen, broker, &wanted, &mut changes)))
+        .map(|wanted| (wanted.partition, alter_one(seen, reports, broker, &wanted, &mut changes)))
         .collect();
     changes.record(records);
     Ok(altered)
@@ -30,6 +33,7 @@ pub(super) fn alter(
 
 fn alter_one(
     seen: Observed<'_, Controller>,
+    reports: &Reports,
     broker: BrokerId,
     wanted: &IsrChange,
     changes: &mut Changes<'_>,
@@ -42,6 +46,15 @@ fn alter_one(
         return Err(super::topics::unknown_topic());
     };
     check(seen, broker, wanted, before)?;
+    // It is caught up for as long as nothing is written.
+    let mut joining =
+        wanted.isr.iter().map(|(one, _)| *one).filter(|one| !before.isr.contains(one));
+    if let Some(one) =
+        joining.find(|one| reports.state_of(seen.hard, *one, id) == DirState::Stalled)
+    {
+        let message = format!("Broker {one} cannot be in the ISR: its log directory is stalled.");
+        return Err(Refusal::new(Why::IneligibleReplica, message));
+    }
     let rules = Rules::of(topic, seen.hard, seen.config);
     let target = Target {
         isr: wanted.isr.iter().map(|(member, _)| *member).collect(),
@@ -61,7 +74,7 @@ fn alter_one(
 }
 
 /// Begins new leader epochs for partitions whose leader cannot continue in its epoch. Another live
-/// in-sync replica takes over if there is one, because this leader's device was full.
+/// in-sync replica takes over if there is one: this leader's device was full, or no follower reaches it.
 pub(super) fn renew_leaderships(
     seen: Observed<'_, Controller>,
     broker: BrokerId,

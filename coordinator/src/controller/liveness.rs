@@ -11,6 +11,8 @@ use engine::time::{Instant, Timestamp};
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
 use super::clocks::{Reading, agreed};
+use super::report::{DirState, Report};
+use super::reports::Reports;
 use super::{BrokerHeartbeatReply, Controller, Heartbeat, Mutant, Refusal, access, brokers};
 use crate::cluster::{Broker, BrokerChange, Cluster, Incarnation};
 use crate::config::Config;
@@ -38,6 +40,9 @@ pub struct Soft {
     next_token_sweep: Option<Instant>,
     /// Runs of brokers that found their id taken, and since when.
     rivals: BTreeMap<BrokerId, (Incarnation, Instant)>,
+    pub(super) reports: Reports,
+    /// Brokers whose process has ended, and that are yet to be fenced.
+    dead: BTreeMap<BrokerId, BrokerEpoch>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -86,7 +91,21 @@ impl Soft {
     /// The next deadline. There is none before the first request: until a broker makes contact, no
     /// broker could take over from another.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        [self.next_end, self.next_rebalance, self.next_token_sweep].into_iter().flatten().min()
+        let at_once = (!self.dead.is_empty()).then_some(Instant::ZERO);
+        [at_once, self.next_end, self.next_rebalance, self.next_token_sweep]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Takes a broker's report. The decision on its heartbeat acts on it.
+    pub fn on_report(&mut self, report: Report) {
+        self.reports.insert(report);
+    }
+
+    /// The process of a broker's session has ended, so that session does not have to time out.
+    pub fn on_death(&mut self, broker: BrokerId, epoch: BrokerEpoch) {
+        self.dead.insert(broker, epoch);
     }
 
     /// Notes contact with a broker in this session, with its metadata offset and clock if known.
@@ -116,6 +135,7 @@ impl Soft {
     /// A broker's session is over.
     pub(super) fn ended(&mut self, seen: Observed<'_, Controller>, broker: BrokerId) {
         self.sessions.remove(&broker);
+        self.reports.remove(broker);
         self.left = Some(seen.at.now);
         self.plan(seen.config);
     }
@@ -210,6 +230,10 @@ pub(super) fn heartbeat(
         });
     }
     if !want_shutdown && broker.stopping.is_none() {
+        soft.reports.decide(seen, id, records);
+        if soft.reports.take_recovery() && seen.config.leader_rebalance.is_some() {
+            soft.next_rebalance = Some(seen.at.now);
+        }
         return Ok(BrokerHeartbeatReply {
             fenced: false,
             stopping: false,
@@ -270,6 +294,14 @@ fn changed(broker: &Broker, change: BrokerChange) -> Record {
 pub(super) fn expire(seen: Observed<'_, Controller>, soft: &mut Soft, records: &mut Vec<Record>) {
     soft.begin(seen);
     let now = seen.at.now;
+    if let Some((id, epoch)) = soft.dead.pop_first() {
+        if let Some(broker) = seen.hard.broker(id).filter(|it| it.epoch == epoch && !it.fenced) {
+            tracing::info!(broker = %id, %epoch, "fencing a broker whose process has ended");
+            soft.ended(seen, id);
+            fence(seen, broker, records);
+        }
+        return;
+    }
     if let (Some(timeout), Some(end)) = (seen.config.session_timeout, soft.next_end)
         && now >= end
     {
@@ -283,7 +315,7 @@ pub(super) fn expire(seen: Observed<'_, Controller>, soft: &mut Soft, records: &
         soft.plan_token_sweep(seen);
     }
     if soft.next_rebalance.is_some_and(|due| now >= due) {
-        let all = rebalance(seen, records);
+        let all = rebalance(seen, &soft.reports, records);
         soft.next_rebalance = (!all).then_some(now);
     }
 }
@@ -312,12 +344,16 @@ fn end_session(
     }
 }
 
-/// Elects preferred leaders where other replicas lead. Returns whether it finished.
-fn rebalance(seen: Observed<'_, Controller>, records: &mut Vec<Record>) -> bool {
+/// Elects the preferred leaders whose directories are healthy. Returns whether it finished.
+fn rebalance(seen: Observed<'_, Controller>, reports: &Reports, records: &mut Vec<Record>) -> bool {
     let (most, mutant) = (seen.config.elections_max.max(1), seen.config.mutant);
     let mut changes = Changes::new(seen);
-    changes.sweep(&Candidates::of(seen.hard), most, |before, _| {
-        let other = before.leader.is_some() && !before.has_preferred_leader();
+    changes.sweep_topics(&Candidates::of(seen.hard), most, |_, id, before, _| {
+        let is_healthy =
+            |one: &BrokerId| reports.state_of(seen.hard, *one, id) == DirState::Healthy;
+        let other = before.leader.is_some()
+            && !before.has_preferred_leader()
+            && before.replicas.first().is_some_and(is_healthy);
         other.then(|| Target::of(before, Election::Preferred, mutant))
     });
     let all = changes.count() < most;

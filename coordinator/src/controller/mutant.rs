@@ -78,3 +78,25 @@ impl Mutant {
         Mutant::AbsentIneligible,
     ];
 }
+
+/// One bug in the ways in which a cluster heals itself. A test switches one on with [`engine::mutants::with`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum HealingMutant {
+    /// A controller keeps the lead although its disk is stalled.
+    StalledControllerLeads,
+    /// A stalled or full directory keeps its partitions.
+    StalledLeaderStays,
+    /// Partitions move to replicas that are just as stalled.
+    SharedStallMoves,
+    /// A leader that is cut off from the cluster goes on serving.
+    CutOffLeaderServes,
+    /// A leader that no follower reaches shrinks the ISR to itself.
+    UnreachedLeaderShrinks,
+    /// A dead process is waited for as if it were silent.
+    DeathGoesUnnoticed,
+    /// The first replica that returns from a crash is elected.
+    LogsNotCompared,
+    /// A replica with a damaged range is given up, and rebuilt from the leader.
+    RebuildsWhole,
+}

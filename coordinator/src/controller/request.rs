@@ -97,7 +97,7 @@ pub enum Request {
     },
     /// A leader cannot continue in its leader epoch: another replica must lead, or the same one in
     /// a new epoch. Brokers of the first release send this after they drop batches on a full
-    /// device.
+    /// device, and later ones when no follower reaches them.
     NewTerms {
         /// The leader.
         broker: BrokerId,

@@ -66,6 +66,11 @@ impl Later {
     }
 }
 
+/// Appends the later fields although none is set, so that more can follow them.
+pub(super) fn append_no_later_fields(bytes: &mut Vec<u8>) {
+    bytes.extend_from_slice(&seal(LATER_MAGIC, VERSION, &Later::default()));
+}
+
 /// Decodes the fields that follow the sealed `bytes`. An unknown version is ignored.
 fn later_fields<T>(
     bytes: &[u8],

@@ -26,7 +26,7 @@ use super::published::Published;
 use crate::cluster::Cluster;
 use crate::cluster::features::METADATA_VERSION;
 use crate::config::{BATCH_BYTES_MAX, Config};
-use crate::controller::{AccessEdit, Controller, LinkChange, Reply, Request};
+use crate::controller::{AccessEdit, Controller, LinkChange, Reply, Request, Soft};
 use crate::journal;
 use crate::machine::Machine;
 use crate::quorum::types::{Decided, count_of};
@@ -220,6 +220,14 @@ impl<E: Env> Control<E> {
         passes
     }
 
+    /// Gives the controller news that is no request, if it is active.
+    pub fn tell(&self, news: impl FnOnce(&mut Soft)) {
+        if self.0.quorum.leading().is_ok_and(|term| term.is_some()) {
+            self.0.driver.change_soft(news);
+            self.0.driver.wake();
+        }
+    }
+
     /// Stops the driver and fails the waiting requests.
     pub fn stop(&self) {
         let stopped = RequestError::Ended("stopped".into());
@@ -363,15 +371,21 @@ impl<E: Env> Inner<E> {
         if records.is_empty() {
             return Ok(at);
         }
-        self.quorum.reserve(records.iter().map(|record| record.len() as u64 + 16).sum()).await?;
-        let decided = Decided { wall: self.env.wall(), records: records.into() };
+        let commit = async {
+            self.quorum
+                .reserve(records.iter().map(|record| record.len() as u64 + 16).sum())
+                .await?;
+            let decided = Decided { wall: self.env.wall(), records: records.into() };
+            self.quorum.propose(turn, term, decided).await
+        };
+        // On a stalled disk even the reservation does not end.
         let deposed = async {
             while self.leads(term) {
                 self.quorum.changed(changes).await;
             }
             Err(ProposeError::NotLeader { leader: self.elsewhere() })
         };
-        let committed = future::or(self.quorum.propose(turn, term, decided), deposed).await?;
+        let committed = future::or(commit, deposed).await?;
         assert_eq!(committed, at, "only the holder of the turn appends");
         Ok(at.plus(1))
     }

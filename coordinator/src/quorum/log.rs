@@ -39,6 +39,7 @@ mod open;
 mod writer;
 
 pub use open::LogError;
+pub(super) use open::RESTORE;
 
 /// Room that is always left in the segment that is being appended to, in bytes: enough for what a
 /// leader appends by itself (an empty entry, a change of the membership).

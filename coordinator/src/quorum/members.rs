@@ -197,9 +197,12 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         self.0.peers.newest().get_joint_config().len() > 1
     }
 
-    /// Whether this node gets new entries: it is given the log, and its device has room for them.
+    /// Whether this node gets new entries: it is given the log, and its device takes them.
     pub fn gets_entries(&self) -> bool {
-        self.belongs() && (!self.0.receiving.is_full.get() || self.leader() == Some(self.me()))
+        let receiving = &self.0.receiving;
+        self.belongs()
+            && !receiving.is_stalled.get()
+            && (!receiving.is_full.get() || self.leader() == Some(self.me()))
     }
 
     /// Whether [`Quorum::introduce`] has something to write.

@@ -20,7 +20,7 @@ use super::layout::{EntryV1, LogIdV1, SnapshotMetaV1, VoteV1, after_seal};
 use super::outbox::{Outbox, transfer_time};
 use super::peers::Peers;
 use super::types::{LogId, Payload, Types, Vote, Voter};
-use super::wire::{AskBodyV1, Refusal, ReplyBodyV1, ReplyV1, SHORT_OF_SPACE, VoteAskV1};
+use super::wire::{AskBodyV1, LAGGING, Refusal, ReplyBodyV1, ReplyV1, SHORT_OF_SPACE, VoteAskV1};
 
 type Trouble = RPCError<Types>;
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, Rc<[u8]>>;
@@ -106,7 +106,12 @@ impl<E: Env> Line<E> {
             return Err(unreachable(Refusal::OtherQuorum));
         }
         if reply.body == ReplyBodyV1::Appended {
-            self.peers.on_appended(self.to, after_seal(&bytes) != [SHORT_OF_SPACE]);
+            let flags = after_seal(&bytes);
+            self.peers.on_appended(
+                self.to,
+                !flags.contains(&SHORT_OF_SPACE),
+                flags.contains(&LAGGING),
+            );
         }
         Ok(reply.body)
     }

@@ -14,7 +14,7 @@
 //! [`super::greeting`].
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 
@@ -67,6 +67,8 @@ struct Inner<E: Env> {
     has_warned: Cell<bool>,
     /// When each follower last said that it has room; `None`: it is short of space.
     room: RefCell<BTreeMap<BrokerId, Option<Instant>>>,
+    /// The followers that have last said that their disk is slow to write.
+    lagging: RefCell<BTreeSet<BrokerId>>,
     /// Whether a peer knows this run.
     is_known: Cell<bool>,
     /// Messages from other controllers that openraft has not answered yet.
@@ -107,6 +109,7 @@ impl<E: Env> Peers<E> {
             replacements: RefCell::default(),
             has_warned: Cell::new(false),
             room: RefCell::default(),
+            lagging: RefCell::default(),
             is_known: Cell::new(false),
             answering: Gate::default(),
             founding: Cell::new(false),
@@ -393,8 +396,20 @@ impl<E: Env> Peers<E> {
     }
 
     /// A follower has answered an append.
-    pub fn on_appended(&self, id: BrokerId, has_room: bool) {
+    pub fn on_appended(&self, id: BrokerId, has_room: bool, is_lagging: bool) {
         self.0.room.borrow_mut().insert(id, has_room.then(|| self.0.env.now()));
+        let mut lagging = self.0.lagging.borrow_mut();
+        let _ = if is_lagging { lagging.insert(id) } else { lagging.remove(&id) };
+    }
+
+    /// Whether a follower has last said that its disk is slow to write.
+    pub fn is_lagging(&self, id: BrokerId) -> bool {
+        self.0.lagging.borrow().contains(&id)
+    }
+
+    /// The messages that openraft has not answered yet.
+    pub fn unanswered(&self) -> u64 {
+        self.0.answering.inside()
     }
 
     /// Whether this leader cannot commit without a follower that is short of space.

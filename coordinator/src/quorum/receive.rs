@@ -21,7 +21,10 @@ use super::memory::Memory;
 use super::peers::Peers;
 use super::snapshots::{SNAPSHOT_BYTES_MAX, Snapshots};
 use super::types::{Directory, Entry, LogId, SnapshotMeta, Types, Vote};
-use super::wire::{AskBodyV1, AskV1, RefusalV1, ReplyBodyV1, SHORT_OF_SPACE, VoteAskV1};
+use super::wire::{AskBodyV1, AskV1, LAGGING, RefusalV1, ReplyBodyV1, SHORT_OF_SPACE, VoteAskV1};
+
+/// Most messages that wait for a stalled disk.
+const STALLED_MESSAGES_MAX: u64 = 16;
 
 /// Where messages arrive.
 pub(super) struct Receiving<E: Env, S: Memory> {
@@ -31,6 +34,10 @@ pub(super) struct Receiving<E: Env, S: Memory> {
     pub snapshots: Snapshots<E>,
     /// The device had no room for the last entries or snapshot that the leader sent.
     pub is_full: Cell<bool>,
+    /// The device is slow to write, or has stopped.
+    pub is_lagging: Cell<bool>,
+    /// It has stopped.
+    pub is_stalled: Cell<bool>,
     /// The snapshot that is coming in, piece by piece.
     pub incoming: RefCell<Option<Incoming>>,
     /// When the last heartbeat or entry that was accepted arrived, in nanoseconds.
@@ -51,6 +58,10 @@ impl<E: Env, S: Memory> Receiving<E, S> {
         let arrived_at = self.peers.now();
         let body = match AskV1::decode(message) {
             Err(error) => ReplyBodyV1::Refused(RefusalV1::Unreadable(error.to_string())),
+            // Each would hold a connection for as long as the stall lasts.
+            Ok(_) if self.is_stalled.get() && self.peers.unanswered() >= STALLED_MESSAGES_MAX => {
+                ReplyBodyV1::Refused(RefusalV1::Ended("its disk is stalled".into()))
+            }
             Ok(ask) => match self.peers.admit(&ask).await {
                 Err(error) => ReplyBodyV1::Refused(RefusalV1::Ended(error.to_string())),
                 Ok(Err(refusal)) => {
@@ -64,8 +75,10 @@ impl<E: Env, S: Memory> Receiving<E, S> {
             self.heard_at.raise(arrived_at.nanos());
         }
         let is_short = body == ReplyBodyV1::Appended && self.log.room().await == Room::Short;
+        let is_lagging = body == ReplyBodyV1::Appended && self.is_lagging.get();
         let mut reply = self.peers.reply(body).encode();
         reply.extend(is_short.then_some(SHORT_OF_SPACE));
+        reply.extend(is_lagging.then_some(LAGGING));
         reply
     }
 

@@ -49,7 +49,10 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     async fn beat(&self) {
         let (inner, env) = (&self.0, &self.0.env);
         let next = env.now().after(inner.options.heartbeat.max(Duration::from_millis(1)));
-        let _ = inner.world.within(async { inner.raft.trigger().heartbeat().await }).await;
+        self.resign_if_stalled().await;
+        if !self.has_resigned() {
+            let _ = inner.world.within(async { inner.raft.trigger().heartbeat().await }).await;
+        }
         env.sleep_until(next).await;
     }
 }

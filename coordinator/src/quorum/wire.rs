@@ -18,6 +18,8 @@ const REPLY_MAGIC: &[u8; 4] = b"RBqr";
 const VERSION: u32 = 1;
 /// Follows the response to an append if the sender's volume is nearly full. Older releases ignore it.
 pub(super) const SHORT_OF_SPACE: u8 = 1;
+/// The same if its disk is slow to write.
+pub(super) const LAGGING: u8 = 2;
 
 /// A request.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]

@@ -184,6 +184,11 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         change(&mut self.state.borrow_mut().soft);
     }
 
+    /// Ends a [`Driver::sleep`]: the soft state has another deadline.
+    pub fn wake(&self) {
+        self.activity.raise(self.activity.value() + 1);
+    }
+
     pub fn is_beginning(&self) -> bool {
         M::is_beginning(&self.state.borrow().soft)
     }

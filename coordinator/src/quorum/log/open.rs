@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use engine::env::{Env, File, Open};
+use engine::env::{Env, File, Open, is_unreadable};
 
 use super::super::facts::Facts;
 use super::super::mutant::Mutant;
@@ -14,11 +14,20 @@ use super::writer::{Placed, Segment, Writer};
 /// Bytes of one read.
 const PIECE_BYTES: usize = 1 << 20;
 
+/// The way back for a controller whose log is damaged.
+pub(crate) const RESTORE: &str = "The other controllers have the metadata: move this node's `metadata` directory \
+    aside, start it, and run `ringbolt quorum add HOST:PORT --remove ID` with its own controller address and id. See \
+    `ringbolt help incidents damaged-data`";
+
+fn advice(error: &io::Error) -> String {
+    if is_unreadable(error) { format!(". {RESTORE}") } else { String::new() }
+}
+
 /// Why a log cannot be opened. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// An IO error.
-    #[error("{}: {error}", path.display())]
+    #[error("{}: {error}{}", path.display(), advice(error))]
     Io {
         /// The path in use.
         path: PathBuf,
@@ -26,7 +35,7 @@ pub enum LogError {
         error: io::Error,
     },
     /// Entries that had been synced are not there: this node must not vote.
-    #[error("{}: entry {index} had been durable and is not there", path.display())]
+    #[error("{}: entry {index} had been durable and is not there. {RESTORE}", path.display())]
     Damaged {
         /// The segment.
         path: PathBuf,
