@@ -51,6 +51,10 @@ use net::wire::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
 use net::wire::end_txn::{EndTxnRequest, EndTxnResponse};
 use net::wire::fetch::{FetchRequest, FetchResponse};
 use net::wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
+use net::wire::health::{
+    DescribeHealthRequest, DescribeHealthResponse, ReadReplicaRequest, ReadReplicaResponse,
+    StartScrubRequest, StartScrubResponse,
+};
 use net::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use net::wire::join_group::{JoinGroupRequest, JoinGroupResponse};
@@ -242,8 +246,8 @@ entries! {
         DescribeShareGroupOffsetsRequest<'_>, AlterShareGroupOffsetsRequest<'_>,
         DeleteShareGroupOffsetsRequest<'_>, QuorumRequest<'_>, ControlRequest<'_>,
         MetadataFetchRequest, QuorumChangeRequest<'_>,
-        ShareStoreRequest<'_>, ShareInspectRequest<'_>, DeadLettersRequest<'_>,
-        DescribeLinksRequest, AlterLinkRequest<'_>,
+        ShareStoreRequest<'_>, ShareInspectRequest<'_>, DeadLettersRequest<'_>, ReadReplicaRequest,
+        DescribeLinksRequest, AlterLinkRequest<'_>, DescribeHealthRequest, StartScrubRequest,
 }
 
 entries! {
@@ -276,8 +280,9 @@ entries! {
         DescribeShareGroupOffsetsResponse<'_>, AlterShareGroupOffsetsResponse<'_>,
         DeleteShareGroupOffsetsResponse<'_>, QuorumResponse<'_>,
         ControlResponse<'_>, MetadataFetchResponse<'_>, QuorumChangeResponse<'_>,
-        ShareStoreResponse<'_>, ShareInspectResponse<'_>, DeadLettersResponse,
-        DescribeLinksResponse<'_>, AlterLinkResponse<'_>,
+        ShareStoreResponse<'_>, ShareInspectResponse<'_>, DeadLettersResponse, ReadReplicaResponse<'_>,
+        DescribeLinksResponse<'_>, AlterLinkResponse<'_>, DescribeHealthResponse<'_>,
+        StartScrubResponse,
 }
 
 /// Which message, in which version, the input is about, and its body.

@@ -28,6 +28,7 @@ pub mod fetch;
 pub mod find_coordinator;
 pub mod group_offsets;
 pub mod groups;
+mod health;
 pub mod leaders;
 pub mod links;
 pub mod log_dirs;

@@ -5,8 +5,9 @@
 //! | [`admission`] | whether and when work may begin: permits, quotas, pools |
 //! | [`storage`] | the log directories and their files |
 //! | [`options`], [`context`], [`deadline`] | what all work on one core shares: settings, the image, stores, time |
+//! | [`peers`] | requests to other brokers |
 //! | [`partitions`] | the logs that a shard owns: appends, reads, roles, maintenance |
-//! | [`shard`] | one core's partitions and connections, and its calls to other shards, brokers and the controller |
+//! | [`shard`] | one core's partitions and connections, and its calls to other shards and the controller |
 //! | [`errors`] | Kafka's code for each failure |
 //!
 //! The layers' modules are also exported here, under short paths.
@@ -22,6 +23,7 @@ pub mod deadline;
 pub mod errors;
 pub mod options;
 pub mod partitions;
+pub mod peers;
 mod placement;
 pub mod shard;
 pub mod storage;
@@ -31,7 +33,7 @@ pub(crate) use partitions::producers;
 pub use partitions::{append, maintenance, moves, opening, query, read, roles, throttle};
 use partitions::{cleaner, lost};
 pub(crate) use shard::{background, decide, ready_set};
-pub use shard::{calls, forwarded, isr, mesh, peers, strays, survey};
+pub use shard::{calls, forwarded, isr, mesh, strays, survey};
 pub(crate) use storage::files;
 pub use storage::log_dirs;
 use storage::{extents, inventory};

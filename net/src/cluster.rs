@@ -5,6 +5,9 @@
 
 pub mod controller_client;
 pub mod controller_server;
+mod deaths;
+mod isolation;
 pub mod lifecycle;
 pub mod metadata;
+pub(crate) mod report;
 pub mod upgrade;

@@ -130,7 +130,11 @@ pub fn locate_in(topic: &Topic, key: &str) -> Location {
 
 /// Where the machine of `key` is, as far as this broker knows; `None` while there is no topic.
 pub fn locate<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>, key: &str) -> Option<Location> {
-    shard.image().topic(M::TOPIC).map(|topic| locate_in(topic, key))
+    let location = locate_in(shard.image().topic(M::TOPIC)?, key);
+    Some(Location {
+        leader: location.leader.filter(|_| !shard.has_resigned(location.partition)),
+        ..location
+    })
 }
 
 /// The machines of one kind on one shard.
@@ -170,11 +174,20 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
         let journal = Journal::new(partition.clone()).with_loads(shard.options().loads.clone());
         let runtime = <M as Hosted<E>>::begin(shard, id, journal.clone());
         self.machines.borrow_mut().insert(id, Running { journal, runtime: runtime.clone() });
-        let its = shard.clone();
+        let (its, partition) = (shard.clone(), partition.clone());
         shard.env().spawn(Queue::Background, async move {
-            // No consumer reads this log, so nothing else would make another replica lead.
-            if runtime.ends_damaged().await {
+            if !runtime.ends_damaged().await {
+                return;
+            }
+            if !runtime.is_repairable() {
+                // No consumer reads this log, so nothing else would make another replica lead.
                 its.partitions().renew_soon(id);
+            } else if its.partitions().repaired(&partition).await {
+                let host = M::host(&its);
+                host.machines
+                    .borrow_mut()
+                    .retain(|of, it| *of != id || !it.runtime.is_same(&runtime));
+                host.look(&its, id, &partition);
             }
         });
     }

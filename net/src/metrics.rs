@@ -19,6 +19,7 @@ use crate::limits::hits::Hits;
 use crate::wire::ErrorCode;
 use crate::wire::apis::APIS;
 
+pub mod health;
 pub mod links;
 pub mod survey;
 
@@ -225,6 +226,8 @@ pub struct Metrics {
     pub limits: Hits,
     /// The state of its links to other clusters.
     pub links: links::Links,
+    /// The troubles that it is healing.
+    pub health: health::Health,
     image: Mutex<Arc<Image>>,
 }
 
@@ -232,8 +235,8 @@ impl Metrics {
     /// For so many shards.
     pub fn new(shards: usize) -> Metrics {
         let shards = (0..shards).map(|_| ShardMetrics::default()).collect();
-        let (limits, links) = Default::default();
-        Metrics { shards, limits, links, image: Mutex::new(Arc::new(Image::empty())) }
+        let (limits, links, health) = Default::default();
+        Metrics { shards, limits, links, health, image: Mutex::new(Arc::new(Image::empty())) }
     }
 
     /// Records shard 0's current image.

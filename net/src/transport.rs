@@ -4,7 +4,7 @@
 
 pub mod budget;
 pub mod channel;
-mod dial;
+pub(crate) mod dial;
 pub mod frame;
 pub(crate) mod inbox;
 pub mod link;

@@ -81,6 +81,7 @@ mod error_code;
 pub mod fetch;
 pub mod find_coordinator;
 mod header;
+pub mod health;
 pub mod heartbeat;
 pub mod init_producer_id;
 pub mod join_group;

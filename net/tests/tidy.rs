@@ -201,7 +201,7 @@ fn the_top_level_is_that_of_the_plan() {
 }
 
 /// The layers of `net::broker`; each uses only itself and those before it.
-const BROKER_LAYERS: [&str; 10] = [
+const BROKER_LAYERS: [&str; 11] = [
     "concurrency",
     "placement",
     "admission",
@@ -209,6 +209,7 @@ const BROKER_LAYERS: [&str; 10] = [
     "options",
     "context",
     "deadline",
+    "peers",
     "partitions",
     "shard",
     "errors",

@@ -32,7 +32,8 @@ pub(super) fn led<E: NetEnv>(
     topic: &str,
     index: i32,
 ) -> Result<TopicPartition, Unavailable> {
-    partition_if(image, topic, index, |it| it.leader == Some(shard.options().me))
+    let id = partition_if(image, topic, index, |it| it.leader == Some(shard.options().me))?;
+    if shard.has_resigned(id) { Err(Unavailable::NotLeader) } else { Ok(id) }
 }
 
 /// The partition, if this broker leads or follows it.

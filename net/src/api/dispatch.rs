@@ -6,8 +6,8 @@ use super::context::RequestContext;
 use super::{
     acls, alter_configs, api_versions, client_quotas, cluster, consumer_groups, create_topics,
     credentials, delegation_tokens, describe_configs, describe_groups, describe_topics,
-    elect_leaders, features, find_coordinator, group_offsets, groups, links, log_dirs, metadata,
-    offsets, producers, quorum, reassignments, share_fetch, share_groups, share_offsets,
+    elect_leaders, features, find_coordinator, group_offsets, groups, health, links, log_dirs,
+    metadata, offsets, producers, quorum, reassignments, share_fetch, share_groups, share_offsets,
     share_peers, topics, transactions, txn_offsets,
 };
 use crate::broker::shard::Shard;
@@ -87,6 +87,9 @@ pub async fn dispatch<E: NetEnv>(
         10_004 => share_peers::store(shard, context, body).await,
         10_005 => share_peers::inspect(shard, context, body).await,
         10_006 => share_peers::append_dead_letters(shard, context, body).await,
+        10_007 => health::read_replica(shard, context, body).await,
+        10_102 => health::describe(shard, context, body),
+        10_103 => health::start_scrub(shard, context, body),
         10_100 => links::describe(shard, context, body),
         10_101 => links::alter(shard, context, body).await,
         _ => Err(body.error(DecodeErrorKind::UnsupportedVersion)),

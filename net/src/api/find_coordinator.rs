@@ -60,7 +60,7 @@ pub async fn find_coordinator<E: NetEnv>(
     };
     let image = shard.image();
     let one = |key: &'_ str| match authorize(key).as_ref().and(topic.as_ref()) {
-        Ok(topic) => found(&image, topic, key, &context.listener.name),
+        Ok(topic) => found(shard, &image, topic, key, &context.listener.name),
         Err(nobody) => Err(*nobody),
     };
     if context.version >= 4 {
@@ -84,13 +84,15 @@ pub async fn find_coordinator<E: NetEnv>(
 }
 
 /// The coordinator of `key`, if it is reachable.
-fn found<'i>(
+fn found<'i, E: NetEnv>(
+    shard: &Shard<E>,
     image: &'i Image,
     topic: &Topic,
     key: &str,
     listener: &str,
 ) -> Result<(i32, &'i str, u16), Nobody> {
-    let leader = hosted::locate_in(topic, key).leader;
+    let location = hosted::locate_in(topic, key);
+    let leader = location.leader.filter(|_| !shard.has_resigned(location.partition));
     let broker = leader.and_then(|leader| image.broker(leader)).filter(|broker| !broker.fenced);
     let broker = broker.ok_or((
         ErrorCode::CoordinatorNotAvailable,

@@ -12,7 +12,7 @@ use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::{Partition, Topic};
 use coordinator::controller::{NewTopic, Reply, Request, check_topic_name};
 use coordinator::image::Image;
-use engine::ids::{PartitionIndex, TopicId};
+use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 use engine::wait::Watch;
 
 use super::admin;
@@ -85,6 +85,7 @@ pub async fn metadata<E: NetEnv>(
     let describe = Describe {
         image: &image,
         context,
+        resigned: &|id, known| shard.after_resignation(id, known),
         with_operations: request.include_topic_authorized_operations,
     };
     let mut topics = Vec::new();
@@ -110,8 +111,15 @@ pub async fn metadata<E: NetEnv>(
             }
         }
     }
+    let mut brokers = Vec::from_iter(describe.brokers());
+    if shard.metadata.resignations.borrow().is_some() && brokers.len() > 1 {
+        // Clients do not ask a broker that is not listed, and other brokers know more.
+        let me = shard.options().me.0;
+        let leads = topics.iter().any(|it| it.partitions.iter().any(|it| it.leader_id == me));
+        brokers.retain(|it| leads || it.node_id != me);
+    }
     let response = MetadataResponse {
-        brokers: describe.brokers().collect(),
+        brokers: brokers.into(),
         cluster_id: image.cluster_id().map(|id| Cow::Borrowed(id.as_str())),
         controller_id: admin::controller_id(&image, &context.listener.name),
         topics: topics.into(),
@@ -230,6 +238,8 @@ async fn create_missing<'a, E: NetEnv>(
 struct Describe<'i, 'c> {
     image: &'i Image,
     context: RequestContext<'c>,
+    /// A partition that this broker no longer serves although the image says so.
+    resigned: &'c dyn Fn(TopicPartition, &Partition) -> Option<Partition>,
     with_operations: bool,
 }
 
@@ -258,7 +268,9 @@ impl<'i> Describe<'i, '_> {
             name: Some(Cow::Borrowed(&topic.name)),
             topic_id: topic.id,
             is_internal: admin::is_internal(&topic.name),
-            partitions: partitions.map(|(index, found)| self.partition(index, found)).collect(),
+            partitions: partitions
+                .map(|(index, found)| self.partition(topic.id, index, found))
+                .collect(),
             topic_authorized_operations: self.operations(&topic.name),
             ..Default::default()
         }
@@ -294,7 +306,14 @@ impl<'i> Describe<'i, '_> {
         allowed.map_or_else(nameless, |()| self.topic(topic))
     }
 
-    fn partition(&self, index: PartitionIndex, found: &Partition) -> ResponsePartition<'i> {
+    fn partition(
+        &self,
+        topic: TopicId,
+        index: PartitionIndex,
+        found: &Partition,
+    ) -> ResponsePartition<'i> {
+        let resigned = (self.resigned)(TopicPartition { topic, partition: index }, found);
+        let found = resigned.as_ref().unwrap_or(found);
         let placed = Placed::of(self.image, self.context, found);
         let Placed { leader_id, error_code, replicas, isr, offline } = match self.context.version {
             0 => placed.without_offline(),
@@ -442,7 +461,8 @@ mod tests {
     fn clients_are_told_of_brokers_that_are_alive() {
         let image = image();
         let context = RequestContext::of_test(9);
-        let describe = Describe { image: &image, context, with_operations: false };
+        let describe =
+            Describe { image: &image, context, resigned: &|_, _| None, with_operations: false };
         let told: Vec<i32> = describe.brokers().map(|broker| broker.node_id).collect();
         assert_eq!(told, [1, 2]);
         // The broker with the active controller is fenced, and any other takes its requests.

@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::controller::DirState;
 use coordinator::quorum::{Progress, Status};
 use engine::ids::{BrokerId, Offset};
 use engine::time::Timestamp;
@@ -54,7 +55,9 @@ pub async fn describe_quorum<E: NetEnv>(
     if asked > PARTITIONS_MAX {
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
-    let status = shard.quorum_status().await;
+    // A voter on a stalled disk may not even know of the last election.
+    let is_stalled = shard.stores.dirs.all[0].health().state == DirState::Stalled;
+    let status = shard.quorum_status().await.filter(|it| !is_stalled || it.voters.len() == 1);
     let deadline = Some(shard.env().now().after(3 * FORWARD_MAX));
     if let Some(Some(response)) =
         in_time(shard, deadline, forward(shard, context, &request, status.as_ref())).await

@@ -3,19 +3,20 @@
 
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use coordinator::cluster::{Overrides, Topic};
+use coordinator::cluster::{Overrides, Partition, Topic};
 use coordinator::controller::{Reply, Request};
 use coordinator::image::Image;
 use coordinator::quorum::Status;
 use engine::config::LogConfig;
 use engine::env::Queue;
-use engine::ids::{BrokerId, TopicPartition};
+use engine::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use engine::time::{Clock, Instant};
 use engine::wait::{Gate, Watch};
 use futures_lite::future;
@@ -46,6 +47,8 @@ pub(crate) struct Phase {
     pub replayed: Watch,
     /// On shard 0: one of those journals has lost synced records.
     pub has_lost_records: std::cell::Cell<bool>,
+    /// On shard 0: one of those journals was not closed.
+    pub has_crashed: Cell<bool>,
     /// Raised to 1 when logs may be opened.
     pub prepared: Watch,
     /// Raised to 1 when the shard begins to stop.
@@ -58,6 +61,16 @@ pub(crate) struct Phase {
     pub drained: Watch,
 }
 
+/// A leadership that the image still shows, and that a broker which is cut off no longer serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Resignation {
+    pub epoch: LeaderEpoch,
+    /// The leader and the later epoch that another broker has named.
+    pub successor: Option<(Option<BrokerId>, LeaderEpoch)>,
+}
+
+pub(crate) type Resignations = BTreeMap<TopicPartition, Resignation>;
+
 /// A shard's view of the cluster, and its way to the controller.
 pub(crate) struct MetadataView {
     pub image: RefCell<Arc<Image>>,
@@ -67,6 +80,8 @@ pub(crate) struct MetadataView {
     pub published: Watch,
     /// Settings that may change while the broker runs, as the image has them.
     pub dynamic: RefCell<Rc<Dynamic>>,
+    /// Empty unless this broker is cut off.
+    pub resignations: RefCell<Option<Arc<Resignations>>>,
     pub control: RefCell<Option<Control>>,
     /// On shard 0 of a node with a vote.
     pub quorum_status: RefCell<Option<QuorumStatus>>,
@@ -114,6 +129,7 @@ impl<E: NetEnv> ShardContext<E> {
                 image_offset: Watch::new(0),
                 published: Watch::new(0),
                 dynamic: RefCell::new(Rc::new(dynamic)),
+                resignations: RefCell::new(None),
                 control: RefCell::new(None),
                 quorum_status: RefCell::new(None),
             },
@@ -181,6 +197,30 @@ impl<E: NetEnv> ShardContext<E> {
     /// holds one of few permits. Thousands may wait, each with another version of megabytes.
     pub fn image(&self) -> Arc<Image> {
         self.metadata.image.borrow().clone()
+    }
+
+    /// Whether the image names this broker as the leader of a partition, but its clients must look for another.
+    #[inline]
+    pub(crate) fn has_resigned(&self, id: TopicPartition) -> bool {
+        self.metadata.resignations.borrow().is_some() && self.resignation(id).is_some()
+    }
+
+    #[cold]
+    fn resignation(&self, id: TopicPartition) -> Option<Resignation> {
+        let resignation = *self.metadata.resignations.borrow().as_ref()?.get(&id)?;
+        let epoch = self.metadata.image.borrow().partition(id.topic, id.partition)?.leader_epoch;
+        (epoch == resignation.epoch).then_some(resignation)
+    }
+
+    /// A partition of the image as clients are told of it, if this broker has resigned from it.
+    pub(crate) fn after_resignation(
+        &self,
+        id: TopicPartition,
+        known: &Partition,
+    ) -> Option<Partition> {
+        let Resignation { epoch, successor } = self.resignation(id)?;
+        let (leader, leader_epoch) = successor.unwrap_or((None, epoch));
+        Some(Partition { leader, leader_epoch, ..known.clone() })
     }
 
     /// The shard that owns a partition: computed, never stored, so that another number of shards

@@ -3,6 +3,7 @@
 //! * [`append`], [`read`] and [`query`] use a partition. [`throttle`] slows the reads for a replica that is being rebuilt.
 //! * [`roles`] gives a partition its role, and `lost` decides the fate of a replica that lacks records.
 //! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
+//! * `scrub` looks for damage, and [`repair`] mends it from other replicas.
 //! * [`moves`] takes a partition to another log directory. `producers` counts idempotent producers.
 //! * `table`, `stale`, `unopened`, `pending_moves` and `recount` are parts of the state.
 
@@ -20,8 +21,8 @@ use coordinator::controller::{Reply, Request};
 use engine::config::LogConfig;
 use engine::env::{Queue, Trouble};
 use engine::ids::{BrokerEpoch, TopicId, TopicPartition};
+use engine::log::OpenError;
 use engine::log::moving::remove_mark;
-use engine::log::{OpenError, ReadError};
 use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::wait::Watch;
 use futures_lite::future;
@@ -35,6 +36,7 @@ use crate::broker::context::ShardContext;
 use crate::broker::files::{discard, discarded, keep, remove_files, set_aside};
 use crate::broker::log_dirs::{Twice, range_of};
 use crate::broker::lost::Opened;
+use crate::broker::peers::Peers;
 use crate::broker::queues::Work;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
@@ -51,7 +53,9 @@ pub(crate) mod producers;
 pub mod query;
 pub mod read;
 mod recount;
+pub mod repair;
 pub mod roles;
+pub(super) mod scrub;
 mod stale;
 pub(super) mod table;
 pub mod throttle;
@@ -223,6 +227,10 @@ pub struct Partitions<E: NetEnv> {
     stale: Stale,
     moves: Moves,
     pub(crate) unopened: RefCell<Unopened>,
+    /// Partitions whose damaged ranges are being repaired.
+    repairing: RefCell<BTreeSet<TopicPartition>>,
+    /// Connections to other brokers, beside replication.
+    pub(crate) peers: Peers<E>,
     /// Partitions that have something for other nodes.
     pub(crate) notices: Notices,
     /// The bytes that they have appended, and have sent to consumers.
@@ -240,6 +248,8 @@ impl<E: NetEnv> Partitions<E> {
             places: RefCell::default(),
             damaged: RefCell::default(),
             deleted: RefCell::default(),
+            repairing: RefCell::default(),
+            peers: Peers::default(),
             stale: Stale::default(),
             moves: Moves::default(),
             unopened: RefCell::default(),
@@ -495,16 +505,7 @@ impl<E: NetEnv> Partitions<E> {
         lost::open(&self.cx, id, config).await
     }
 
-    /// Handles stored data that can no longer be read. As leader, this broker keeps serving the
-    /// rest of the partition until another broker can lead.
-    pub(crate) fn on_error(self: &Rc<Self>, id: TopicPartition, error: &ReadError) {
-        if matches!(error, ReadError::Damaged { .. }) && !self.is_damaged(id) {
-            tracing::error!(%id, %error, "the copy of a partition is damaged");
-            self.renew_soon(id);
-        }
-    }
-
-    /// Whether the local copy is damaged. It must not follow: a leader would take it for complete.
+    /// Whether the local copy is given up, to be rebuilt as a whole. It must not follow: a leader would take it for complete.
     pub(crate) fn is_damaged(&self, id: TopicPartition) -> bool {
         self.damaged.borrow().contains(&id)
     }

@@ -7,8 +7,8 @@
 //!
 //! * `start` builds a shard, `image` applies the cluster's metadata to it, and `queries` asks the other shards.
 //! * [`forwarded`] appends for other shards, and `ready_set` tells a consumer or follower which partitions have changed.
-//! * [`isr`] and `decide` talk to the controller, and [`peers`] to other brokers.
-//! * `background` begins the rounds of maintenance. [`strays`] removes leftover files, and [`survey`] serves the metrics.
+//! * [`isr`] and `decide` talk to the controller. `handover` gives up leaderships that no follower reaches.
+//! * `background` begins the rounds of maintenance, and `scrubber` those of the scrub. [`strays`] removes leftover files, and [`survey`] serves the metrics.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -26,7 +26,6 @@ use crate::broker::context::ShardContext;
 use crate::broker::fetch_session::Sessions;
 use crate::broker::mesh::{Answering, Ends, Mesh};
 use crate::broker::partitions::Partitions;
-use crate::broker::peers::Peers;
 use crate::env::NetEnv;
 use crate::transport::budget::Budget;
 use crate::transport::inbox::Spare;
@@ -35,20 +34,21 @@ pub(crate) mod background;
 pub mod calls;
 pub(crate) mod decide;
 pub mod forwarded;
+pub(crate) mod handover;
 mod image;
 pub mod isr;
 pub mod mesh;
-pub mod peers;
 mod queries;
 pub(crate) mod ready_set;
+pub(crate) mod scrubber;
 mod start;
 pub mod strays;
 pub mod survey;
 
 pub use crate::broker::context::{Control, QuorumStatus};
-pub use crate::broker::deadline;
 pub use crate::broker::options::{Options, QuorumOptions};
 pub use crate::broker::placement::owner;
+pub use crate::broker::{deadline, peers};
 
 /// A shard. Cloning shares it; it never leaves its thread.
 pub struct Shard<E: NetEnv>(pub(crate) Rc<Inner<E>>);
@@ -96,8 +96,6 @@ pub(crate) struct Inner<E: NetEnv> {
     pub kept_slots: Cell<usize>,
     /// Clients' requests on their way to the controller.
     deciding: Turns,
-    /// Connections to other brokers, beside replication.
-    pub peers: Peers<E>,
     /// The memory that connections hold on this shard.
     pub budget: Budget,
     pub spare: Spare,

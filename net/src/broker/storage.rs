@@ -7,3 +7,4 @@ pub(super) mod extents;
 pub(crate) mod files;
 pub(super) mod inventory;
 pub mod log_dirs;
+pub(crate) mod progress;

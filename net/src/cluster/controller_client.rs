@@ -154,11 +154,15 @@ impl<E: NetEnv> Controllers<E> {
 
     /// Sends a request to the active controller, wherever it is.
     pub async fn request(&self, request: &Request) -> Result<Answer<Reply>, Undecided> {
-        let bytes = request.encode();
+        self.send(&request.encode()).await
+    }
+
+    /// The same for an encoded request.
+    pub(super) async fn send(&self, bytes: &[u8]) -> Result<Answer<Reply>, Undecided> {
         let until = self.env.now().after(SEARCH_MAX);
         while self.env.now() < until {
             let at = self.leader.get();
-            if let Some(answer) = future::or(self.ask(at, &bytes), self.suspect(at)).await? {
+            if let Some(answer) = future::or(self.ask(at, bytes), self.suspect(at)).await? {
                 if answer.at.value() >= self.committed.value() {
                     self.leader.set(at);
                     self.freshest.set(Some(at));

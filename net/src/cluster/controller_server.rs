@@ -4,7 +4,7 @@
 //! Each connection is a conversation: one request, one response. A node opens another connection
 //! for a concurrent request.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::features::FEATURES;
-use coordinator::controller::Request;
+use coordinator::controller::{Report, Request};
 use coordinator::journal;
 use coordinator::metadata::Metadata;
 use coordinator::quorum::outbox::Outbound;
@@ -35,6 +35,7 @@ use crate::broker::errors;
 use crate::broker::queues::Handshakes;
 use crate::broker::shard::Options;
 use crate::cluster::controller_client::DECIDE_MAX;
+use crate::cluster::deaths::Deaths;
 use crate::cluster::upgrade;
 use crate::env::{Listener, NetEnv, Stream};
 use crate::limits::host_of;
@@ -87,6 +88,14 @@ struct Server<E: NetEnv> {
     accepted: [Watch; BUCKETS],
     /// Random, so that a stranger cannot choose an address in a node's bucket.
     key: u64,
+    deaths: Rc<Deaths<E>>,
+}
+
+/// The node at the other end of a conversation, as far as its requests have shown.
+#[derive(Default)]
+struct Caller {
+    broker: Cell<Option<BrokerId>>,
+    is_voter: Cell<bool>,
 }
 
 /// Accepts other nodes until `stopping` is raised to 1, then waits for pending responses.
@@ -97,7 +106,9 @@ pub async fn serve<E: NetEnv>(
     metadata: Metadata<E>,
     stopping: Watch,
 ) {
+    let peer_listener = options.broker.cluster.as_ref().map(|it| it.peer_listener.clone());
     let server = Rc::new(Server {
+        deaths: Deaths::begin(&env, &metadata, peer_listener),
         key: env.random(),
         env,
         metadata,
@@ -128,9 +139,15 @@ pub async fn serve<E: NetEnv>(
         let Some(pass) = server.gate.enter() else { break };
         let talking = server.clone();
         server.env.spawn(Queue::Replication, async move {
-            let peer = stream.peer();
-            if let Err(why) = talking.converse(&Channel::new(stream)).await {
+            let (peer, caller) = (stream.peer(), Caller::default());
+            if let Err(why) = talking.converse(&Channel::new(stream), &caller).await {
                 tracing::debug!(%peer, why, "the conversation with a node ended");
+            }
+            if talking.stopping.value() == 0 {
+                caller.broker.get().into_iter().for_each(|id| talking.deaths.on_broker_closed(id));
+                if caller.is_voter.get() {
+                    talking.deaths.on_voter_closed();
+                }
             }
             drop(pass);
         });
@@ -141,7 +158,7 @@ pub async fn serve<E: NetEnv>(
 
 impl<E: NetEnv> Server<E> {
     /// Serves one connection, a request at a time, until it ends.
-    async fn converse(&self, channel: &Channel<E>) -> Result<(), String> {
+    async fn converse(&self, channel: &Channel<E>, caller: &Caller) -> Result<(), String> {
         let Options { broker, security, .. } = &*self.options;
         let listener = broker.cluster.as_ref().and_then(|cluster| cluster.control.as_ref());
         let name = &listener.ok_or("this node has no controller listener")?.name;
@@ -185,7 +202,7 @@ impl<E: NetEnv> Server<E> {
             drop(image);
             let is_last = matches!(intercepted, Some(Intercepted::Close(_)));
             let response = match intercepted {
-                None => self.answer(authentication.client(), &frame).await?,
+                None => self.answer(authentication.client(), caller, &frame).await?,
                 Some(intercepted) => {
                     frame.wipe();
                     inbox.wipe();
@@ -251,7 +268,12 @@ impl<E: NetEnv> Server<E> {
         Ok(())
     }
 
-    async fn answer(&self, client: &Client, frame: &Frame) -> Result<Encoded, String> {
+    async fn answer(
+        &self,
+        client: &Client,
+        caller: &Caller,
+        frame: &Frame,
+    ) -> Result<Encoded, String> {
         let mut reader = Reader::new(frame);
         let header =
             RequestHeader::decode_from_peer(&mut reader).map_err(|error| error.to_string())?;
@@ -261,13 +283,15 @@ impl<E: NetEnv> Server<E> {
         match header.api.key {
             QuorumRequest::KEY => {
                 let request = QuorumRequest::decode(&mut reader, version).map_err(malformed)?;
+                caller.is_voter.set(true);
                 let message = self.metadata.receive(request.message).await;
                 Ok(QuorumResponse { message: message.into() }.encode(version, number))
             }
             ControlRequest::KEY => {
                 let request = ControlRequest::decode(&mut reader, version).map_err(malformed)?;
-                let decided =
-                    async { Ok(self.decide(request.request).await.encode(version, number)) };
+                let decided = async {
+                    Ok(self.decide(caller, request.request).await.encode(version, number))
+                };
                 let abandoned = async {
                     self.env.sleep_until(self.env.now().after(DECIDE_MAX)).await;
                     Err("the broker has stopped waiting for the decision".to_owned())
@@ -296,8 +320,8 @@ impl<E: NetEnv> Server<E> {
         }
     }
 
-    async fn decide(&self, request: &[u8]) -> ControlResponse<'static> {
-        let request = match Request::decode(request) {
+    async fn decide(&self, caller: &Caller, bytes: &[u8]) -> ControlResponse<'static> {
+        let request = match Request::decode(bytes) {
             Ok(request) => request,
             Err(error) => {
                 tracing::warn!(%error, "a node's request cannot be decoded");
@@ -305,6 +329,10 @@ impl<E: NetEnv> Server<E> {
                 return ControlResponse { error_code, ..Default::default() };
             }
         };
+        if let Request::Heartbeat(heartbeat) = &request {
+            caller.broker.set(Some(heartbeat.broker));
+            Report::behind(bytes).into_iter().for_each(|report| self.metadata.on_report(report));
+        }
         let failed = |error_code| ControlResponse { error_code, ..Default::default() };
         match upgrade::decide(
             &self.env,

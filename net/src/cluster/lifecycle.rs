@@ -4,7 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinator::cluster::features::{FEATURES, FeatureRange, UNSYNCED_BY_DEFAULT};
+use coordinator::cluster::features::{
+    FEATURES, FeatureRange, STARTED_UNCLEAN, UNSYNCED_BY_DEFAULT,
+};
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::controller::{
     BrokerHeartbeatReply, Heartbeat, Loss, Refusal, Registered, Registration, Reply, Request, Why,
@@ -16,7 +18,9 @@ use engine::wait::Watch;
 use futures_lite::future;
 
 use crate::broker::shard::Shard;
+use crate::cluster::isolation::{self, Contact};
 use crate::cluster::metadata::{ControllerAccess, StartError};
+use crate::cluster::report;
 use crate::env::NetEnv;
 
 /// Pause between attempts of a starting broker that cannot reach the controller.
@@ -44,6 +48,7 @@ struct Inner<E: NetEnv> {
     registration: RefCell<Registration>,
     epoch: Cell<BrokerEpoch>,
     beats: Cell<usize>,
+    contact: Contact,
     leaving: Cell<bool>,
     /// Whether this machine's clock was far from those of the others when it was last compared.
     is_apart: Cell<bool>,
@@ -85,6 +90,9 @@ impl<E: NetEnv> Lifecycle<E> {
         if shard.phase.has_lost_records.get() {
             registration.lost = registration.lost.max(Loss::Recent);
         }
+        if quorum.is_some() && shard.phase.has_crashed.get() {
+            registration.features.insert(STARTED_UNCLEAN.into(), FeatureRange::OFF);
+        }
         if options.log.text("flush.messages").is_some_and(|it| it.trim().parse() != Ok(1_u64)) {
             registration.features.insert(UNSYNCED_BY_DEFAULT.into(), FeatureRange::OFF);
         }
@@ -94,6 +102,7 @@ impl<E: NetEnv> Lifecycle<E> {
             registration: registration.into(),
             epoch: Cell::new(BrokerEpoch(-1)),
             beats: Cell::new(0),
+            contact: Contact::new(env.now()),
             leaving: Cell::new(false),
             is_apart: Cell::new(false),
             free: Watch::new(0),
@@ -184,6 +193,13 @@ impl<E: NetEnv> Lifecycle<E> {
     pub fn begin(&self) {
         let membership = self.clone();
         self.0.shard.env().spawn(Queue::Replication, async move { membership.beat().await });
+        if self.0.shard.options().quorum.is_some() {
+            let inner = self.0.clone();
+            self.0.shard.env().spawn(Queue::Replication, async move {
+                let freed = async { _ = inner.free.reach(1).await };
+                future::or(freed, isolation::watch(&inner.shard, &inner.contact)).await;
+            });
+        }
     }
 
     async fn beat(&self) {
@@ -237,8 +253,10 @@ impl<E: NetEnv> Lifecycle<E> {
             clock: self.own_clock(),
         };
         inner.beats.set(inner.beats.get() + 1);
-        let answer = inner.access.request(Request::Heartbeat(heartbeat)).await;
+        let report = report::gather(&inner.shard, epoch).await;
+        let answer = inner.access.request_with(Request::Heartbeat(heartbeat), Some(&report)).await;
         inner.beats.set(inner.beats.get() - 1);
+        answer.iter().for_each(|answer| inner.contact.on_answer(&inner.shard, answer.at));
         match answer.map(|answer| answer.reply) {
             Some(Reply::Heartbeat(Ok(beat_reply))) => self.on_heartbeat_reply(beat_reply),
             Some(Reply::Heartbeat(Err(refusal))) if epoch == inner.epoch.get() => {

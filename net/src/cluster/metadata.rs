@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::controller::{Reply, Request};
+use coordinator::controller::{Reply, Report, Request};
 use coordinator::image::Image;
 use coordinator::metadata::{Metadata, MetadataError};
 use coordinator::observer::Observer;
@@ -118,7 +118,17 @@ impl<E: NetEnv> ControllerAccess<E> {
 
     /// Sends a request to the controller, wherever it is. `None`: the outcome is unknown.
     pub async fn request(&self, request: Request) -> Option<Answer<Reply>> {
+        self.request_with(request, None).await
+    }
+
+    /// The same for a heartbeat with its report.
+    pub(super) async fn request_with(
+        &self,
+        request: Request,
+        report: Option<&Report>,
+    ) -> Option<Answer<Reply>> {
         if let Some(metadata) = &self.0.voter {
+            report.into_iter().for_each(|report| metadata.on_report(report.clone()));
             let decided =
                 upgrade::decide(&self.0.env, &self.0.connector, metadata, request.clone()).await;
             match (decided, &self.0.others) {
@@ -130,7 +140,9 @@ impl<E: NetEnv> ControllerAccess<E> {
                 }
             }
         }
-        match self.0.others.as_ref()?.request(&request).await {
+        let mut bytes = request.encode();
+        report.into_iter().for_each(|report| report.append_to(&mut bytes));
+        match self.0.others.as_ref()?.send(&bytes).await {
             Ok(answer) => Some(answer),
             Err(error) => {
                 tracing::warn!(%error, "nothing was decided");

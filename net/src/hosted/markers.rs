@@ -210,13 +210,14 @@ async fn write_there<E: NetEnv>(
     };
     let request = WriteTxnMarkersRequest { markers: vec![written].into(), ..Default::default() };
     let failed = || partitions.iter().map(|_| ErrorCode::RequestTimedOut).collect();
-    let answer = match shard.0.peers.call(shard, leader, &request, VERSION, ANSWER_MAX).await {
-        Ok(answer) => answer,
-        Err(error) => {
-            tracing::debug!(%leader, %error, "markers were not written");
-            return failed();
-        }
-    };
+    let answer =
+        match shard.partitions().peers.call(shard, leader, &request, VERSION, ANSWER_MAX).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                tracing::debug!(%leader, %error, "markers were not written");
+                return failed();
+            }
+        };
     let Ok(response) = answer.decode::<WriteTxnMarkersResponse<'_>>(VERSION) else {
         return failed();
     };

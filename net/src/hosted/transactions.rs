@@ -173,7 +173,7 @@ async fn confirm_there<E: NetEnv>(
     };
     let request =
         AddPartitionsToTxnRequest { transactions: vec![transaction].into(), ..Default::default() };
-    let answer = shard.0.peers.call(shard, leader, &request, VERSION, CONFIRM_MAX).await;
+    let answer = shard.partitions().peers.call(shard, leader, &request, VERSION, CONFIRM_MAX).await;
     let answer = answer.map_err(|error| {
         tracing::debug!(%leader, %error, "a transaction's coordinator did not answer");
         ErrorCode::CoordinatorNotAvailable

@@ -22,10 +22,13 @@ use crate::broker::calls::ShardEnds;
 use crate::broker::concurrency::together;
 use crate::broker::isr;
 use crate::broker::shard::{Options, Shard};
+use crate::broker::storage::progress;
 use crate::broker::survey;
 use crate::cluster::controller_server;
 use crate::cluster::lifecycle::Lifecycle;
 use crate::cluster::metadata::{self, ControllerAccess, StartError};
+use crate::cluster::report;
+use crate::config::healing::HealingConfig;
 use crate::env::NetEnv;
 use crate::hosted;
 use crate::metrics::survey::Survey;
@@ -120,6 +123,7 @@ pub async fn run_shard<E: NetEnv>(
     let on_image = |shard: &Shard<E>, delta: &Delta| {
         hosted::on_image(shard, delta);
         mirror::on_image(shard);
+        report::on_image(shard, delta);
     };
     let shard = Shard::new(&env, (index, count), options, ends, on_image, hosted::on_role);
     let control = shard.options().broker.cluster.as_ref().and_then(|c| c.control.clone());
@@ -133,6 +137,9 @@ pub async fn run_shard<E: NetEnv>(
             let _ = shard.phase.replayed.reach(count as u64 - 1).await;
             shard.prepare().await?;
             let access = metadata::start(&shard).await?;
+            if shard.options().quorum.is_some() {
+                watch_dirs(&env, &shard.options, access.voter(), &shard.phase.released);
+            }
             let mut bindings = bindings;
             if let Some(at) = bindings.iter().position(|(name, _)| Some(name) == control.as_ref()) {
                 // The others must reach this controller before anything can be decided.
@@ -230,6 +237,25 @@ pub async fn run_shard<E: NetEnv>(
     Ok(())
 }
 
+/// Watches the progress of each log directory until `stopping`. The first one also holds the voter's log.
+fn watch_dirs<E: NetEnv>(
+    env: &E,
+    options: &Options,
+    voter: Option<&Metadata<E>>,
+    stopping: &Watch,
+) {
+    let timeout = HealingConfig::of(&options.settings).stall_timeout;
+    for at in 0..options.dirs.all.len() {
+        let (dirs, voter) = (options.dirs.clone(), voter.filter(|_| at == 0).cloned());
+        let (own, stopping) = (env.clone(), stopping.clone());
+        env.spawn(Queue::Replication, async move {
+            let tell = |state| voter.iter().for_each(|voter| voter.on_disk(state));
+            let stopped = async { _ = stopping.reach(1).await };
+            future::or(stopped, progress::watch(&own, &dirs.all[at], timeout, tell)).await;
+        });
+    }
+}
+
 /// Restores the log data of all shards that a crash has lost. A broker's shards share this work instead.
 pub async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
     let (stores, mutant) = (&shard.stores, shard.options().journal.mutant);
@@ -252,10 +278,12 @@ async fn replay<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
     });
     together(each.collect()).await.into_iter().collect::<Result<(), _>>()?;
     let has_lost = stores.working().any(|(_, store)| store.has_lost_records());
+    let has_crashed = stores.working().any(|(_, store)| store.has_crashed());
     let is_other = shard.index > 0;
     let tell = move |first: &Shard<E>| {
         let phase = &first.phase;
         phase.has_lost_records.update(|before| before || has_lost);
+        phase.has_crashed.update(|before| before || has_crashed);
         phase.replayed.raise(phase.replayed.value() + u64::from(is_other));
     };
     match is_other {
@@ -387,6 +415,7 @@ pub async fn run_coordinator<E: NetEnv>(
     );
     let listener = env.listen(binding).await.map_err(NodeError::Listen)?;
     let stopping = Watch::new(0);
+    watch_dirs(&env, &options, Some(&metadata), &stopping);
     let serving = controller_server::serve(
         env.clone(),
         options,
@@ -414,6 +443,8 @@ impl<E: NetEnv> Shard<E> {
             match store.start().await.map_err(cause) {
                 Ok(()) => {
                     self.metrics().add_store(store);
+                    let writes = store.shared().journal().map(|journal| journal.writes());
+                    writes.into_iter().for_each(|it| stores.dirs.all[at].add_journal(it));
                     stores.dirs.all[at].is_direct.store(store.is_direct(), Ordering::Release);
                 }
                 Err(error) if at == 0 || Trouble::of(&error) != Trouble::Device => {

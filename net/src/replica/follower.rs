@@ -92,9 +92,6 @@ pub async fn run<E: NetEnv>(shard: Shard<E>) {
 /// A partition has news, perhaps for a stream.
 fn look<E: NetEnv>(shard: &Shard<E>, upstreams: &Upstreams<E>, id: TopicPartition) {
     let partition = shard.partitions().opened(id);
-    if partition.as_ref().is_some_and(|partition| partition.is_damaged()) {
-        shard.partitions().renew_soon(id);
-    }
     let followed = partition.as_ref().and_then(|partition| partition.followed());
     for (leader, upstream) in &*upstreams.borrow() {
         if followed != Some(*leader) && upstream.fetcher.borrow().contains(id) {

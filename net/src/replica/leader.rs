@@ -31,7 +31,7 @@ use super::reads::{Batches, Limits, ReadOne, read_all};
 use super::{VERSION, decode_ask, encode_part};
 use crate::broker::read::Pieces;
 use crate::broker::ready_set::{RESCAN_EVERY, Ready, ReadySet, Urgency, Watcher};
-use crate::broker::shard::Shard;
+use crate::broker::shard::{Shard, handover};
 use crate::env::NetEnv;
 use crate::wire::fetch::{FetchRequest, FetchResponse, ResponseTopic};
 use crate::wire::{ErrorCode, Outgoing, RESPONSE_BYTES_MAX, encode_response};
@@ -62,6 +62,8 @@ pub struct Session<E: NetEnv> {
     watermarks_join_at: Cell<Instant>,
     /// From when they get a response of their own.
     watermarks_due_at: Cell<Instant>,
+    /// When the follower last sent a request. Found at first use.
+    contact: OnceCell<Rc<Cell<Instant>>>,
 }
 
 /// A request that waits for its response.
@@ -93,6 +95,7 @@ impl<E: NetEnv> Session<E> {
                 rescan_at: Cell::new(now.after(RESCAN_EVERY)),
                 watermarks_join_at: Cell::new(now),
                 watermarks_due_at: Cell::new(now),
+                contact: OnceCell::new(),
             })
         })
     }
@@ -144,6 +147,7 @@ pub async fn start<E: NetEnv>(
         started.seq = Err(ErrorCode::InvalidFetchSessionEpoch);
         return started;
     }
+    session.contact.get_or_init(|| handover::contact(shard, session.follower)).set(started.until);
     let Some(ask) = decode_ask(request) else { return started };
     if ask.seq == 0 {
         let options = shard.options();

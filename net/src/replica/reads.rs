@@ -172,9 +172,6 @@ async fn read_anywhere<E: NetEnv>(
         None => {
             let chunk =
                 partition.replica_read(replica, read.leader_epoch, from, bytes_max, true).await;
-            if chunk.is_err() && partition.is_damaged() {
-                shard.partitions().renew_soon(read.id);
-            }
             chunk.map(|it| (it.slices.into_iter().map(Piece::Memory).collect(), it.next))?
         }
     };

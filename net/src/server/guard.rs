@@ -227,7 +227,7 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
         }
         // Memory that other shards free wakes no waiter.
         budget.look_again();
-        shard.0.peers.close_idle(shard.env().now());
+        shard.partitions().peers.close_idle(shard.env().now());
         let untold = connections.complaints.replace(0).saturating_sub(COMPLAINTS_MAX);
         if untold > 0 {
             tracing::warn!(untold, "more connections were closed because of client errors");

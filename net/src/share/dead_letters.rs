@@ -119,7 +119,7 @@ async fn write<E: NetEnv>(
         append(shard, to, batch).await
     } else {
         let request = DeadLettersRequest { topic_id: to.topic, partition: index.0, batch: &batch };
-        let frame = shard.0.peers.call(shard, leader, &request, 0, 2 * WRITE_MAX).await;
+        let frame = shard.partitions().peers.call(shard, leader, &request, 0, 2 * WRITE_MAX).await;
         let response = frame.and_then(|frame| frame.decode::<DeadLettersResponse>(0));
         response.map_err(|error| format!("broker {leader}: {error}"))?.error_code
     };

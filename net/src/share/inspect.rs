@@ -54,7 +54,7 @@ async fn inspect_there<E: NetEnv>(
     let partitions =
         ids.iter().map(|id| InspectedPartition { topic_id: id.topic, partition: id.partition.0 });
     let request = ShareInspectRequest { group_id, partitions: partitions.collect() };
-    let frame = shard.0.peers.call(shard, leader, &request, 0, CALL_MAX).await.ok()?;
+    let frame = shard.partitions().peers.call(shard, leader, &request, 0, CALL_MAX).await.ok()?;
     let response = frame.decode::<ShareInspectResponse<'_>>(0).ok()?;
     let owned = response.windows.iter().map(|status| WindowStatus {
         error_code: status.error_code,

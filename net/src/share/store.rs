@@ -188,7 +188,7 @@ async fn store_there<E: NetEnv>(
         }
     });
     let request = ShareStoreRequest { group_id, steps: steps.collect() };
-    let frame = shard.0.peers.call(shard, coordinator, &request, 0, CALL_MAX).await;
+    let frame = shard.partitions().peers.call(shard, coordinator, &request, 0, CALL_MAX).await;
     let frame = frame.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
     let response =
         frame.decode::<ShareStoreResponse<'_>>(0).map_err(|_| ErrorCode::CorruptMessage)?;

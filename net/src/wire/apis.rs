@@ -263,6 +263,8 @@ apis! {
         "Returns the present state of a share group's windows on a leader."
     10_006 DeadLetters 0..=0 flexible 0:
         "Appends a share group's dead letters to a topic that accepts them."
+    10_007 ReadReplica 0..=0 flexible 0:
+        "Returns batches of any replica, for the repair of a damaged range in another."
 }
 
 apis! {
@@ -273,6 +275,10 @@ apis! {
         "Describes the links to other clusters, and this broker's mirror partitions."
     10_101 AlterLink 0..=0 flexible 0, Decides:
         "Changes a link or its mirror topics."
+    10_102 DescribeHealth 0..=0 flexible 0, Gathers:
+        "Describes this broker's stalled disks, damaged replicas and scrubs."
+    10_103 StartScrub 0..=0 flexible 0:
+        "Begins a scrub of this broker's log directories."
 }
 
 #[cfg(test)]

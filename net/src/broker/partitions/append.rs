@@ -339,6 +339,10 @@ fn target<E: NetEnv>(
         None => return Err(partitions.why_not(part.id).into()),
     };
     let header = Header::peek(&call.frame[part.range.clone()]).ok();
+    if partitions.cx.has_resigned(part.id) {
+        partition.greet(header.and_then(Header::producer))?;
+        return Err(Unavailable::NotLeader.into());
+    }
     // Before the batch costs anything.
     partition.admits_from(header.and_then(Header::producer), call.acks)?;
     let codec = header.and_then(|header| header.attributes().codec());

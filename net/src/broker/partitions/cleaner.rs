@@ -233,9 +233,6 @@ async fn compact<E: NetEnv>(
                     costly.borrow_mut().insert(id.topic, id);
                 }
                 Err(error) => {
-                    if let CompactError::Unreadable(error) = &error {
-                        partitions.on_error(id, error);
-                    }
                     tracing::warn!(%id, %error, "a log was not compacted");
                     // The next pass may follow at once, for the sake of other logs.
                     let (now, least) = (partitions.cx.env().now(), check_interval(&partitions.cx));

@@ -54,8 +54,22 @@ pub(super) async fn open<E: NetEnv>(
         Err(error @ (OpenError::Gone { .. } | OpenError::Incomplete { .. })) => {
             Box::pin(on_loss(cx, id, config, error)).await
         }
+        Ok((log, _)) if has_future_epoch(cx, &log) => {
+            log.retire();
+            log.close().await?;
+            let (path, why) = (log.dir().to_owned(), "its last leader epoch has not begun yet");
+            Err(OpenError::Damaged { path, pos: 0, why, case: None })
+        }
         opened => opened.map(Opened::from),
     }
+}
+
+/// Recovery has no checksum for the epoch of the last batches that it scans, and no later batch to compare with.
+fn has_future_epoch<E: NetEnv>(cx: &ShardContext<E>, log: &Log<E>) -> bool {
+    let (image, id) = (cx.image(), log.identity());
+    let current = image.partition(id.topic, id.partition).filter(|it| it.replicas.len() > 1);
+    let last = log.with_epochs(|epochs| epochs.latest());
+    current.zip(last).is_some_and(|(current, last)| last.epoch > current.leader_epoch)
 }
 
 async fn on_loss<E: NetEnv>(

@@ -94,7 +94,6 @@ async fn round<E: NetEnv>(
             }
             let Some(partition) = partitions.opened(id) else { continue };
             if let Err(error) = (chores.chore)(&partition).await {
-                partitions.on_error(id, &error);
                 tracing::warn!(%id, %error, "maintenance of a log failed");
             }
             partitions.cx.env().turn().await;
@@ -140,6 +139,7 @@ pub(crate) fn begin<E: NetEnv>(partitions: &Rc<Partitions<E>>) {
     let (env, options) = (partitions.cx.env(), partitions.cx.options());
     env.spawn(Queue::Background, opening::open_own(partitions.clone()));
     env.spawn(Queue::Background, store_extents(partitions.clone()));
+    super::repair::begin(partitions);
     let maintain =
         look_after(partitions.clone(), options.maintain_every, Watch::default(), async |log| {
             log.maintain().await

@@ -186,7 +186,7 @@ pub async fn tell<E: NetEnv>(partitions: &Rc<Partitions<E>>, ask: Query) -> Quer
             });
             Size { bytes: log.size(), start: log.start(), end: log.end(), dir, future }
         })),
-        Query::FindOffset { id, tenant, point, leader_epoch, isolation } => {
+        Query::FindOffset { tenant, point, leader_epoch, isolation, .. } => {
             let _place = match point {
                 Point::Earliest | Point::Latest => None,
                 _ => Some(partitions.cx.queues.enter(tenant, Work::Lookup).await),
@@ -195,9 +195,6 @@ pub async fn tell<E: NetEnv>(partitions: &Rc<Partitions<E>>, ask: Query) -> Quer
                 Ok(partition) => find(&partition, point, leader_epoch, isolation).await,
                 Err(error) => Err(error.into()),
             };
-            if let Err(Fault::Read(error)) = &found {
-                partitions.on_error(id, error);
-            }
             QueryResult::FoundOffset(found)
         }
         Query::DeleteBefore { to, .. } => QueryResult::DeletedBefore(match partition {

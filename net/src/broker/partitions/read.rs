@@ -270,7 +270,8 @@ async fn readable<E: NetEnv>(
             None => Box::pin(partitions.get(spec.id)).await?,
         };
     let may_follow = spec.route == Route::AnyReplica && partition.followed().is_some();
-    if partition.is_leader() || may_follow { Ok(partition) } else { Err(Unavailable::NotLeader) }
+    let leads = partition.is_leader() && !partitions.cx.has_resigned(spec.id);
+    if leads || may_follow { Ok(partition) } else { Err(Unavailable::NotLeader) }
 }
 
 async fn read_one<E: NetEnv>(
@@ -322,7 +323,6 @@ async fn read_batches<E: NetEnv>(
     bytes_max: usize,
     oversized_for: Option<&Reader>,
 ) -> Result<Found, Fault> {
-    let on_error = |error: &ReadError| partitions.on_error(spec.id, error);
     if let Some(span) = partition.span(spec.from, bytes_max, spec.isolation).await {
         let tail = partition.tail(span.next, bytes_max - span.piece.size(), spec.isolation);
         let mut found = Found::default();
@@ -334,7 +334,7 @@ async fn read_batches<E: NetEnv>(
         return Ok(found);
     }
     let read = partition.read(spec.from, bytes_max, oversized_for.is_some(), spec.isolation).await;
-    let chunk = read.inspect_err(on_error)?;
+    let chunk = read?;
     // No Fetch has reserved memory for such a batch. Without memory its client has to ask again.
     let held = match oversized_for.filter(|_| chunk.bytes > bytes_max) {
         Some(reader) if !reader.account.fetch_takes(chunk.bytes) => {
@@ -345,7 +345,7 @@ async fn read_batches<E: NetEnv>(
     };
     let aborted = match spec.isolation {
         Isolation::Uncommitted => Some(Vec::new()),
-        Isolation::Committed => partition.aborted(&chunk).await.inspect_err(on_error)?,
+        Isolation::Committed => partition.aborted(&chunk).await?,
     };
     let Some(aborted) = aborted else { return Ok(Found::default()) };
     let pieces = chunk.slices.into_iter().map(Piece::Memory).collect();

@@ -24,6 +24,9 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
         let every = shard.options().maintain_every.max(CHORES_EVERY_MIN);
         shard.env().spawn(Queue::Background, strays::sweep(shard.clone(), every));
     }
+    if shard.index == 0 {
+        super::scrubber::begin(shard);
+    }
     cleaner::begin(shard.partitions());
 }
 

@@ -15,7 +15,7 @@ use replication::messages::{AlterIsr, IsrAnswer};
 use replication::role;
 
 use crate::broker::lost;
-use crate::broker::shard::Shard;
+use crate::broker::shard::{Shard, handover};
 use crate::env::NetEnv;
 
 /// How often leaders are checked for lagging replicas.
@@ -119,10 +119,16 @@ async fn propose<E: NetEnv>(shard: &Shard<E>, wishes: Vec<Wish<E>>) {
     let image = shard.image();
     let me = shard.options().me;
     let epoch = image.broker(me).map_or(BrokerEpoch(-1), |broker| broker.epoch);
+    let shrinking = wishes.iter().filter_map(|(id, partition, alter)| {
+        let followers = Vec::from_iter(partition.isr()?.into_iter().filter(|it| *it != me));
+        let leaves = |one: &BrokerId| alter.isr.iter().all(|(member, _)| member != one);
+        followers.iter().any(leaves).then_some((*id, alter.leader_epoch, followers))
+    });
+    let handed_over = handover::unless_reached(shard, epoch, shrinking.collect()).await;
     let mut sent: BTreeMap<TopicPartition, (Partition<E>, Sent)> = BTreeMap::new();
     let mut changes = Vec::with_capacity(wishes.len());
     for (id, partition, alter) in wishes {
-        changes.push(change(&image, id, &alter));
+        changes.extend((!handed_over.contains(&id)).then(|| change(&image, id, &alter)));
         let wish = Sent { epoch: alter.leader_epoch, attempt: alter.attempt };
         sent.insert(id, (partition, wish));
     }

@@ -14,7 +14,6 @@ use crate::broker::fetch_session::Sessions;
 use crate::broker::mesh::Mesh;
 use crate::broker::options::Options;
 use crate::broker::partitions::Partitions;
-use crate::broker::peers::Peers;
 use crate::broker::shard::{Call, Inner, IsrChanges, Shard, ShardEnds};
 use crate::env::NetEnv;
 use crate::transport::budget::Budget;
@@ -52,7 +51,6 @@ impl<E: NetEnv> Shard<E> {
                 sessions: sessions.into(),
                 kept_slots: Cell::new(0),
                 deciding: Turns::new(DECIDING_MAX),
-                peers: Peers::default(),
                 budget,
                 spare: Spare::default(),
                 on_image,

@@ -13,12 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coordinator::image::Image;
 use engine::config::LogConfig;
-use engine::env::{Env, Trouble, patiently};
+use engine::env::{Env, Space, Trouble, patiently};
+use engine::histogram::Histogram;
 use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use engine::journal::Journal;
 use engine::log::moving::{has_mark, unfinished};
@@ -29,6 +30,7 @@ use engine::{Store, StoreOptions};
 use crate::broker::extents::Extents;
 use crate::broker::files::{discarded, remove_files};
 use crate::broker::inventory;
+use crate::metrics::health::DirHealth;
 
 /// A log directory, as all shards know it.
 #[derive(Debug)]
@@ -48,6 +50,9 @@ pub struct LogDir {
     reported: AtomicBool,
     /// See [`StoreOptions::volume`].
     volume: Arc<Volume>,
+    health: Mutex<DirHealth>,
+    /// The synced writes of each shard's journal.
+    journals: Mutex<Vec<Arc<Histogram>>>,
 }
 
 impl LogDir {
@@ -63,7 +68,32 @@ impl LogDir {
             is_direct: AtomicBool::new(false),
             reported: AtomicBool::new(has_failed),
             volume: Arc::default(),
+            health: Mutex::default(),
+            journals: Mutex::default(),
         }
+    }
+
+    /// Its progress and that of its scrubber. No request takes this lock on its way to a log.
+    pub fn health(&self) -> MutexGuard<'_, DirHealth> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts a journal's writes as progress.
+    pub(crate) fn add_journal(&self, writes: Arc<Histogram>) {
+        self.journals.lock().unwrap_or_else(PoisonError::into_inner).push(writes);
+    }
+
+    /// The synced writes that its journals have completed.
+    pub(crate) fn journal_writes(&self) -> u64 {
+        let mut all = engine::histogram::Counted::default();
+        let journals = self.journals.lock().unwrap_or_else(PoisonError::into_inner);
+        journals.iter().for_each(|writes| writes.add_to(&mut all));
+        all.count()
+    }
+
+    /// Whether its volume, with this space, takes at most a few more batches.
+    pub(crate) fn is_full(&self, space: Space) -> bool {
+        space.total_bytes > 0 && self.volume.is_nearly_full(space)
     }
 
     /// Whether the caller is the first to report its failure.
@@ -287,6 +317,11 @@ impl<E: Env> Stores<E> {
             true => Some(0),
             false => self.places.borrow().get(&id).copied(),
         }
+    }
+
+    /// The partitions in one of several directories.
+    pub fn placed_in(&self, at: usize) -> Vec<TopicPartition> {
+        self.places.borrow().iter().filter(|(_, place)| **place == at).map(|(id, _)| *id).collect()
     }
 
     /// The directory of a partition, and the state its logs share. Assigns one to a new partition.
@@ -552,6 +587,11 @@ impl<E: Env> Stores<E> {
         }
     }
 
+    /// Whether [`Stores::on_all_opened`] has been called.
+    pub fn has_looked(&self) -> bool {
+        self.has_looked.get()
+    }
+
     /// The copy is gone, or its directory has failed.
     fn miss(&self, id: TopicPartition) {
         if self.missed.borrow_mut().insert(id, true) != Some(true) {
@@ -561,10 +601,7 @@ impl<E: Env> Stores<E> {
 
     /// The partitions that are gone with a directory that failed.
     pub fn lose(&self, at: usize) -> Vec<TopicPartition> {
-        let places = self.places.borrow();
-        let lost: Vec<_> =
-            places.iter().filter(|(_, place)| **place == at).map(|(id, _)| *id).collect();
-        drop(places);
+        let lost = self.placed_in(at);
         lost.iter().for_each(|id| self.miss(*id));
         lost
     }

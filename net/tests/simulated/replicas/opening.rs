@@ -119,7 +119,7 @@ fn a_coordinator_whose_log_stays_unreadable_hands_over() {
 }
 
 #[test]
-fn a_follower_whose_truncation_meets_damage_is_rebuilt() {
+fn a_follower_whose_truncation_meets_damage_is_repaired() {
     let world = World::new(1, |_| ());
     world.sim.run_until(async {
         let ids = world.create(1).await;

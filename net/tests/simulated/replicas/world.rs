@@ -195,6 +195,7 @@ impl World {
                     Queue::Background,
                     net::broker::maintenance::store_extents(shard.partitions().clone()),
                 );
+                net::broker::partitions::repair::begin(shard.partitions());
                 let losing = shard.clone();
                 shard.env().spawn(Queue::Background, async move {
                     node::lose_log_dirs(&losing, &|| {}).await;

@@ -1,0 +1,112 @@
+//! DescribeHealth and StartScrub for operators, and ReadReplica for other brokers.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use coordinator::cluster::acl::{Operation, Resource};
+use engine::ids::{Offset, PartitionIndex, TopicPartition};
+use engine::log::repair::Unserved;
+
+use super::context::RequestContext;
+use crate::broker::log_dirs::LogDir;
+use crate::broker::shard::{Shard, scrubber};
+use crate::env::NetEnv;
+use crate::wire::health::{
+    DamagedReplica, DescribeHealthRequest, DescribeHealthResponse, HealthOfDir, ReadReplicaRequest,
+    ReadReplicaResponse, StartScrubRequest, StartScrubResponse,
+};
+use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
+
+/// Answers DescribeHealth from memory, so a stalled disk cannot delay it.
+pub fn describe<E: NetEnv>(
+    shard: &Shard<E>,
+    context: RequestContext<'_>,
+    mut body: Reader<'_>,
+) -> Result<Encoded, DecodeError> {
+    let request = DescribeHealthRequest::decode(&mut body, context.version)?;
+    if let Err(error_code) = context.authorize(Operation::Describe, Resource::Cluster) {
+        return Ok(context.encode(&DescribeHealthResponse { error_code, ..Default::default() }));
+    }
+    let (image, health) = (shard.image(), &shard.options().metrics.health);
+    let damaged = health.damaged().clone().into_iter().filter_map(|(id, why)| {
+        let topic = image.topic_by_id(id.topic)?.name.to_string().into();
+        Some(DamagedReplica { topic, partition: id.partition.0, why: why.into() })
+    });
+    let read = |count: &AtomicU64| count.load(Ordering::Relaxed).cast_signed();
+    let handover_age = health.handed_over_at().map(|at| shard.env().wall().millis_since(at));
+    Ok(context.encode(&DescribeHealthResponse {
+        error_code: ErrorCode::None,
+        dirs: shard.stores.dirs.all.iter().filter(|dir| !dir.has_failed()).map(of_dir).collect(),
+        damaged: damaged.take(usize::try_from(request.damaged_max).unwrap_or(0)).collect(),
+        repairs: read(&health.repairs),
+        repair_bytes: read(&health.repair_bytes),
+        resigned: read(&health.resigned),
+        awaiting_logs: read(&health.awaiting_logs),
+        handover_age_ms: handover_age.map_or(-1, u64::cast_signed),
+    }))
+}
+
+fn of_dir(dir: &LogDir) -> HealthOfDir<'static> {
+    let path = std::path::absolute(&dir.path).unwrap_or_else(|_| dir.path.clone());
+    let health = dir.health().clone();
+    let scrub = health.scrub.unwrap_or_default();
+    HealthOfDir {
+        path: path.to_string_lossy().into_owned().into(),
+        state: health.state.name().into(),
+        stalled_ms: health.stalled_for.as_millis() as i64,
+        probe_us: health.probe_time.map_or(-1, |it| it.as_micros() as i64),
+        is_scrubbing: health.scrub.is_some() || health.is_scrub_wanted,
+        scrub_bytes: scrub.bytes.cast_signed(),
+        scrub_total_bytes: scrub.total_bytes.cast_signed(),
+        scrub_findings: health.scrub_findings.cast_signed(),
+        scrubbed_at_ms: health.scrubbed_at.map_or(-1, |it| it.0),
+    }
+}
+
+/// Answers StartScrub.
+pub fn start_scrub<E: NetEnv>(
+    shard: &Shard<E>,
+    context: RequestContext<'_>,
+    mut body: Reader<'_>,
+) -> Result<Encoded, DecodeError> {
+    let request = StartScrubRequest::decode(&mut body, context.version)?;
+    let allowed = context.authorize(Operation::Alter, Resource::Cluster);
+    if allowed.is_ok() && !request.validate_only {
+        context.audit(format_args!("starts a scrub"));
+        scrubber::start(shard);
+    }
+    Ok(context.encode(&StartScrubResponse { error_code: allowed.err().unwrap_or(ErrorCode::None) }))
+}
+
+/// Answers ReadReplica, whatever this replica's role is.
+pub async fn read_replica<E: NetEnv>(
+    shard: &Shard<E>,
+    context: RequestContext<'_>,
+    mut body: Reader<'_>,
+) -> Result<Encoded, DecodeError> {
+    let request = ReadReplicaRequest::decode(&mut body, context.version)?;
+    let id =
+        TopicPartition { topic: request.topic_id, partition: PartitionIndex(request.partition) };
+    let read = async move |shard: &Shard<E>| {
+        let from = Offset::from_wire(request.offset).ok_or(ErrorCode::InvalidRequest)?;
+        let partition = shard.opened(id).filter(|it| it.log().is_open());
+        let copy =
+            partition.ok_or(ErrorCode::ReplicaNotAvailable)?.log().copy_for_repair(from).await;
+        copy.map_err(|why| match why {
+            Unserved::Absent => ErrorCode::OffsetOutOfRange,
+            _ => ErrorCode::KafkaStorageError,
+        })
+    };
+    let copy = match context.authorize(Operation::ClusterAction, Resource::Cluster) {
+        Err(code) => Err(code),
+        Ok(()) if shard.owns(id) => Box::pin(read(shard)).await,
+        Ok(()) => shard.call(shard.owner(id), read).answer().await,
+    };
+    Ok(context.encode(&match copy {
+        Ok(copy) => ReadReplicaResponse {
+            error_code: ErrorCode::None,
+            cleaned: copy.cleaned.to_wire(),
+            batches: copy.batches.into(),
+        },
+        Err(error_code) => ReadReplicaResponse { error_code, ..Default::default() },
+    }))
+}

@@ -1,0 +1,87 @@
+//! A leader that no follower reaches hands over, instead of shrinking the ISR to itself.
+//!
+//! Followers that are slow still send requests, at least one for each `replica.fetch.wait.max.ms`. If all in-sync followers
+//! are silent while the controller hears them, the fault is probably this broker's. If it is that of a link, the successor
+//! hands back. So a partition is handed over only once in a while, and after that its ISR shrinks.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+use coordinator::controller::{HealingMutant, Reply, Request};
+use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
+use engine::mutants::is_active;
+use engine::time::Instant;
+
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
+
+/// A partition is handed over once in so many times `replica.lag.time.max.ms`.
+const LAGS_BETWEEN: u32 = 10;
+
+/// One shard's memory of followers and handovers.
+#[derive(Default)]
+struct Contacts {
+    /// When each follower last sent a request to this shard.
+    heard: RefCell<BTreeMap<BrokerId, Rc<Cell<Instant>>>>,
+    handed_over: RefCell<BTreeMap<TopicPartition, Instant>>,
+}
+
+/// A leadership whose ISR is about to shrink, with its in-sync followers.
+pub(super) type Shrinking = (TopicPartition, LeaderEpoch, Vec<BrokerId>);
+
+/// The place for the time of a follower's last request.
+pub(crate) fn contact<E: NetEnv>(shard: &Shard<E>, follower: BrokerId) -> Rc<Cell<Instant>> {
+    let mut heard = shard.state::<Contacts>().heard.borrow_mut();
+    heard.entry(follower).or_insert_with(|| Rc::new(Cell::new(Instant::ZERO))).clone()
+}
+
+/// Asks for other leaders where all followers are silent. Returns those partitions.
+pub(super) async fn unless_reached<E: NetEnv>(
+    shard: &Shard<E>,
+    epoch: BrokerEpoch,
+    mut shrinking: Vec<Shrinking>,
+) -> BTreeSet<TopicPartition> {
+    if shrinking.is_empty() || is_active(HealingMutant::UnreachedLeaderShrinks) {
+        return BTreeSet::new();
+    }
+    let (reached, now) = (reached_by(shard).await, shard.env().now());
+    let handed_over = &shard.state::<Contacts>().handed_over;
+    let between = shard.options().broker.replication.lag_max * LAGS_BETWEEN;
+    handed_over.borrow_mut().retain(|_, at| now.since(*at) < between);
+    shrinking.retain(|(id, _, followers)| {
+        !followers.iter().any(|it| reached.contains(it)) && !handed_over.borrow().contains_key(id)
+    });
+    let ids = BTreeSet::from_iter(shrinking.iter().map(|(id, ..)| *id));
+    let partitions = Vec::from_iter(shrinking.into_iter().map(|(id, epoch, _)| (id, epoch)));
+    let request = Request::NewTerms { broker: shard.options().me, epoch, partitions };
+    if !ids.is_empty() && shard.control(request).await == Some(Reply::NewTerms(Ok(()))) {
+        tracing::warn!(
+            partitions = ids.len(),
+            "no follower reaches this broker, so others lead; see `ringbolt help incidents cut-off-broker`"
+        );
+        let health = &shard.options().metrics.health;
+        health.handovers.fetch_add(ids.len() as u64, Ordering::Relaxed);
+        *health.handed_over_at() = Some(shard.env().wall());
+        handed_over.borrow_mut().extend(ids.iter().map(|id| (*id, now)));
+    }
+    ids
+}
+
+/// The followers that have lately sent a request to any shard.
+async fn reached_by<E: NetEnv>(shard: &Shard<E>) -> BTreeSet<BrokerId> {
+    let recent = |shard: &Shard<E>| {
+        let (config, now) = (shard.options().broker.replication, shard.env().now());
+        let silence_min = (config.lag_max / 2).max(2 * config.fetch_wait_max);
+        let heard = shard.state::<Contacts>().heard.borrow();
+        Vec::from_iter(
+            heard.iter().filter(|(_, at)| now.since(at.get()) < silence_min).map(|it| *it.0),
+        )
+    };
+    let mut all = BTreeSet::from_iter(recent(shard));
+    for call in shard.call_others(recent) {
+        all.extend(call.answer().await);
+    }
+    all
+}

@@ -1,0 +1,73 @@
+//! The troubles that a broker is healing by itself, for the status and the metrics.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use coordinator::controller::DirState;
+use engine::ids::TopicPartition;
+use engine::time::Timestamp;
+
+/// The figures of the whole broker.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Health {
+    /// The damaged replicas, each with the reason why it is not repaired yet.
+    damaged: Mutex<BTreeMap<TopicPartition, String>>,
+    /// Replicas whose damage was repaired by range.
+    pub repairs: AtomicU64,
+    /// The bytes that those repairs have taken from other replicas.
+    pub repair_bytes: AtomicU64,
+    /// The partitions whose clients it sends away, because it is cut off from the cluster.
+    pub resigned: AtomicU64,
+    /// The leaderships that it has handed over because no follower reached it.
+    pub handovers: AtomicU64,
+    handed_over_at: Mutex<Option<Timestamp>>,
+    /// Its replicas whose election waits for the logs of other replicas.
+    pub awaiting_logs: AtomicU64,
+}
+
+impl Health {
+    /// When it last handed leaderships over.
+    pub fn handed_over_at(&self) -> MutexGuard<'_, Option<Timestamp>> {
+        self.handed_over_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The damaged replicas, each with the reason why it is not repaired yet.
+    pub fn damaged(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, String>> {
+        self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The figures of one log directory.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct DirHealth {
+    /// Its progress. A standalone broker does not examine that.
+    pub state: DirState,
+    /// How long it has completed no write although one is due.
+    pub stalled_for: Duration,
+    /// The median time of its last probes, which are small synced writes.
+    pub probe_time: Option<Duration>,
+    /// The pass of the scrubber that runs.
+    pub scrub: Option<ScrubProgress>,
+    /// An operator has asked for a pass, and it has not begun yet.
+    pub is_scrub_wanted: bool,
+    /// When the last pass ended.
+    pub scrubbed_at: Option<Timestamp>,
+    /// The damaged places that the running pass has found, or else the last one.
+    pub scrub_findings: u64,
+    /// The bytes that the scrubber has read since the broker's start.
+    pub scrubbed_bytes: u64,
+}
+
+/// How far a pass of the scrubber has come.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ScrubProgress {
+    /// The bytes that it has read.
+    pub bytes: u64,
+    /// The bytes of all logs when it began.
+    pub total_bytes: u64,
+}

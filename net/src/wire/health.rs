@@ -1,0 +1,117 @@
+//! Ringbolt's own APIs for a cluster that heals itself. Version 0, flexible.
+//!
+//! Brokers call ReadReplica (key 10007), which exists only on peer listeners. Tools call DescribeHealth (10102) and
+//! StartScrub (10103), which earlier releases answer by closing the connection.
+
+use std::borrow::Cow;
+
+use engine::ids::TopicId;
+
+use super::message::message;
+use super::{Array, ErrorCode};
+
+message! {
+    /// A replica asks another one for the batches of a damaged range.
+    #[non_exhaustive]
+    pub struct ReadReplicaRequest: request 10_007 -> ReadReplicaResponse<'r>, versions 0..=0, flexible 0;
+    {
+        /// The topic.
+        topic_id: TopicId,
+        /// The partition.
+        partition: i32,
+        /// The first offset that is wanted.
+        offset: i64,
+    }
+
+    /// Checked batches, committed or not.
+    #[non_exhaustive]
+    pub struct ReadReplicaResponse<'a>: response 10_007, versions 0..=0, flexible 0;
+    {
+        /// `OffsetOutOfRange` if the replica does not have the offset; another error if it may have it later.
+        error_code: ErrorCode,
+        /// The offset below which the replica is compacted.
+        cleaned: i64,
+        /// One or more whole batches.
+        batches: Cow<'a, [u8]>,
+    }
+
+    /// Asks a broker for its troubles.
+    #[non_exhaustive]
+    pub struct DescribeHealthRequest: request 10_102 -> DescribeHealthResponse<'r>, versions 0..=0, flexible 0;
+    {
+        /// Most damaged replicas to list.
+        damaged_max: i32 = 1_000,
+    }
+
+    /// The troubles of one broker. Its counts begin at its start.
+    #[non_exhaustive]
+    pub struct DescribeHealthResponse<'a>: response 10_102, versions 0..=0, flexible 0;
+    {
+        /// The top-level error, if any.
+        error_code: ErrorCode,
+        /// Its log directories that have not failed.
+        dirs: Array<'a, HealthOfDir<'a>>,
+        /// Its damaged replicas.
+        damaged: Array<'a, DamagedReplica<'a>>,
+        /// Replicas whose damage it has repaired.
+        repairs: i64,
+        /// The bytes that it has copied for that.
+        repair_bytes: i64,
+        /// The partitions whose clients it sends away, because it is cut off from the cluster.
+        resigned: i64,
+        /// Its replicas whose election waits for the logs of other replicas.
+        awaiting_logs: i64,
+        /// Milliseconds since it last handed leaderships over because no follower reached it; -1: never.
+        handover_age_ms: i64 = -1,
+    }
+
+    /// One log directory.
+    #[non_exhaustive]
+    pub struct HealthOfDir<'a> {
+        /// Its absolute path.
+        path: Cow<'a, str>,
+        /// `healthy`, `recovering`, `lagging`, `full` or `stalled`.
+        state: Cow<'a, str>,
+        /// How long it has completed no write although one is due.
+        stalled_ms: i64,
+        /// The median time of its probes in microseconds; -1 if unknown.
+        probe_us: i64 = -1,
+        /// Whether a scrub runs, or is about to.
+        is_scrubbing: bool,
+        /// The bytes that this scrub has read.
+        scrub_bytes: i64,
+        /// The bytes of all logs when it began.
+        scrub_total_bytes: i64,
+        /// The damaged places that this scrub has found, or else the last one.
+        scrub_findings: i64,
+        /// When the last scrub ended; -1: never.
+        scrubbed_at_ms: i64 = -1,
+    }
+
+    /// A replica with a damaged range.
+    #[non_exhaustive]
+    pub struct DamagedReplica<'a> {
+        /// The topic's name.
+        topic: Cow<'a, str>,
+        /// The partition.
+        partition: i32,
+        /// Why it is not repaired yet.
+        why: Cow<'a, str>,
+    }
+
+    /// Asks a broker to begin a scrub in each log directory that has none running.
+    #[non_exhaustive]
+    pub struct StartScrubRequest: request 10_103 -> StartScrubResponse, versions 0..=0, flexible 0;
+    {
+        /// Only check that the client may do so.
+        validate_only: bool,
+    }
+
+    /// Whether it has begun.
+    #[non_exhaustive]
+    pub struct StartScrubResponse: response 10_103, versions 0..=0, flexible 0;
+    {
+        /// The error, if any.
+        error_code: ErrorCode,
+    }
+}
