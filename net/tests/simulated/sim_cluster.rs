@@ -11,6 +11,8 @@
 //! A test of its own adds a link from a second cluster, and share groups (`sim_cluster/link.rs`,
 //! `sim_cluster/share_worker.rs`).
 //!
+//! Another one has faults that last until the cluster has healed itself (`sim_cluster/lasting.rs`, `sim_cluster/rot.rs`).
+//!
 //! A single broker is a cluster of one, with a workload of its own (`sim_cluster/single.rs`).
 //!
 //! `scripts/sim --cluster --seed N` shows one seed, one line per event. `SEED` and `SEEDS` choose seeds.
@@ -45,6 +47,8 @@ pub mod identities;
 mod intruder;
 #[path = "sim_cluster/isolation.rs"]
 mod isolation;
+#[path = "sim_cluster/lasting.rs"]
+mod lasting;
 #[path = "sim_cluster/ledger.rs"]
 mod ledger;
 #[path = "sim_cluster/line.rs"]
@@ -65,6 +69,8 @@ mod oracle;
 mod producer;
 #[path = "sim_cluster/replacements.rs"]
 mod replacements;
+#[path = "sim_cluster/rot.rs"]
+mod rot;
 #[path = "sim_cluster/routes.rs"]
 mod routes;
 #[path = "sim_cluster/scenarios.rs"]
@@ -120,6 +126,8 @@ pub struct Setup {
     setbacks: bool,
     /// A broker loses files of its partitions before the other faults begin. No seed draws that.
     lost_files: bool,
+    /// Faults that last until the cluster has healed itself come first, and others only on some seeds. No seed draws that.
+    lasting: bool,
     /// A classic member never uses the id that it was given. Faults alone seldom cause that.
     loses_id: bool,
     /// More settings for every node of a cluster.
@@ -236,6 +244,40 @@ fn lost_files_harm_no_other_replica() {
 #[test]
 fn lost_file_mutants_are_caught() {
     catch(with_lost_files(), Mutant::Log, &[engine::log::Mutant::IgnoreLostFiles]);
+}
+
+fn with_lasting_faults() -> Setup {
+    let settings = &[
+        ("log.dir.stall.timeout.ms", "600"),
+        ("log.scrub.interval.ms", "2000"),
+        ("unclean.recovery.timeout.ms", "3000"),
+    ];
+    Setup { lasting: true, settings, ..Setup::default() }
+}
+
+#[test]
+fn a_cluster_heals_itself() {
+    let runs = run_seeds(with_lasting_faults(), 30, &[]);
+    assert_mean(&runs, "records acknowledged", 100.0, |run| Some(run.acked));
+}
+
+#[test]
+fn healing_mutants_are_caught() {
+    use coordinator::controller::HealingMutant::*;
+    let run = |seed, mutant| engine::mutants::with(mutant, || run(seed, with_lasting_faults()));
+    for (mutant, invariant) in [
+        (StalledControllerLeads, "WritesResume"),
+        (StalledLeaderStays, "WritesResume"),
+        (SharedStallMoves, "SharedStallMovesNothing"),
+        (CutOffLeaderServes, "CutOffLeaderResigns"),
+        (UnreachedLeaderShrinks, "WritesResume"),
+        (DeathGoesUnnoticed, "DeathIsNoticed"),
+        (LogsNotCompared, "IsNeverLost"),
+        (RebuildsWhole, "DamageIsRepaired"),
+    ] {
+        let how = seeds::catch(mutant, run);
+        assert!(how.split(':').next().is_some_and(|it| it.ends_with(invariant)), "{how}");
+    }
 }
 
 #[test]

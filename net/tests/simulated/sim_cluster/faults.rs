@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use coordinator::cluster::Partition;
-use engine::batch::Header;
 use engine::env::sim::{End, Fault, Node, OpKind};
 use engine::ids::TopicId;
 
@@ -77,7 +76,7 @@ impl World {
         self.sim.sleep(Duration::from_millis(self.random.between(low, high))).await;
     }
 
-    fn some(&self, is: impl Fn(Role) -> bool) -> &Machine {
+    pub fn some(&self, is: impl Fn(Role) -> bool) -> &Machine {
         let of: Vec<&Machine> = self.machines.iter().filter(|machine| is(machine.role)).collect();
         of[self.random.below(of.len() as u64) as usize]
     }
@@ -240,15 +239,7 @@ impl World {
         let Some((machine, log)) = self.some_log() else { return };
         machine.end(End::Kill);
         let path = Path::new(&log);
-        let mut byte = self.random.between(61, 90);
-        // Behind a short batch lies the next one's leader epoch, which no checksum covers.
-        let bytes = machine.node.disk().bytes(path).unwrap_or_default();
-        if let Ok(next) = Header::peek(&bytes).map(|first| first.size() as u64)
-            && (next + 12..next + 16).contains(&byte)
-        {
-            byte = next - 1;
-        }
-        let is_flipped = machine.node.disk().rot(path, 8 * byte);
+        let is_flipped = machine.node.disk().rot(path, self.random.below(8 * 400));
         self.event(&machine.name(), format_args!("{} rots: {is_flipped}", path.display()));
         // Without its checkpoint all of the log is read. Nothing is awaited here: an operation on the disk
         // never completes if another fault ends the machine meanwhile.

@@ -61,10 +61,10 @@ impl Role {
 pub struct Numbers {
     /// The cluster's id.
     pub cluster: &'static str,
-    session: Duration,
+    pub session: Duration,
     heartbeat: Duration,
     election: Duration,
-    lag_max: Duration,
+    pub lag_max: Duration,
     block_bytes: usize,
     checkpoint_bytes: u64,
     snapshot_bytes: u64,
@@ -112,7 +112,7 @@ pub struct Machine {
     pub id: i32,
     pub role: Role,
     voters: Vec<(BrokerId, String)>,
-    numbers: Numbers,
+    pub numbers: Numbers,
     /// How many data directories it has had.
     directories: Cell<u64>,
     /// The directory's record of earlier lives.

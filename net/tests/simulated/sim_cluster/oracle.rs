@@ -52,6 +52,16 @@ pub enum Invariant {
     DeletedStaysDeleted,
     /// In a cluster: every broker goes by the settings that all have agreed on.
     SettingsAreInForce,
+    /// In a cluster: while one node cannot work, writes and changes of the metadata soon succeed again.
+    WritesResume,
+    /// In a cluster: a killed broker is replaced before its session has ended.
+    DeathIsNoticed,
+    /// In a cluster: a leader that is cut off soon acknowledges nothing.
+    CutOffLeaderResigns,
+    /// In a cluster: a stall of all disks changes no leader.
+    SharedStallMovesNothing,
+    /// In a cluster: damage is repaired while some replica has each record.
+    DamageIsRepaired,
     /// In a cluster: an empty node gets the vote of the controller that it replaces.
     NodesCanBeReplaced,
     /// In a group: a partition has at most one owner at a time.
@@ -267,6 +277,11 @@ impl Oracle {
                 Ok(())
             }
         }
+    }
+
+    /// The offset below which a synced partition may never lose a record.
+    pub fn synced_end(&self, at: Place) -> u64 {
+        self.known.borrow().get(&at).map_or(0, |known| known.synced_end)
     }
 
     /// The largest watermark reported for a partition. A new request must not get a lower one.

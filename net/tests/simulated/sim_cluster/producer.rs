@@ -30,8 +30,8 @@ struct Sent {
     asked: Asked,
 }
 
-struct Producing {
-    member: ClusterClient,
+pub struct Producing {
+    pub member: ClusterClient,
     number: u32,
     identity: Option<i64>,
     sequences: BTreeMap<Place, i32>,
@@ -43,15 +43,7 @@ struct Producing {
 
 /// Produces until `calm` is raised and everything is acknowledged.
 pub async fn produce(member: ClusterClient, number: u32, is_idempotent: bool, calm: Watch) {
-    let mut producing = Producing {
-        member,
-        number,
-        identity: None,
-        sequences: BTreeMap::new(),
-        waiting: BTreeMap::new(),
-        rounds: 0,
-        records: 0,
-    };
+    let mut producing = Producing::new(member, number);
     let mut calm_rounds = 0;
     while calm_rounds < CALM_ROUNDS || producing.waiting.values().any(|left| !left.is_empty()) {
         let ended = match is_idempotent {
@@ -73,6 +65,16 @@ pub async fn produce(member: ClusterClient, number: u32, is_idempotent: bool, ca
 }
 
 impl Producing {
+    pub fn new(member: ClusterClient, number: u32) -> Producing {
+        let (sequences, waiting) = Default::default();
+        Producing { member, number, identity: None, sequences, waiting, rounds: 0, records: 0 }
+    }
+
+    /// The tag of the last plain record.
+    pub fn last_tag(&self) -> Tag {
+        Tag { producer: self.number, line: self.rounds, number: self.records }
+    }
+
     fn some_place(&self, topic: usize) -> Place {
         let count = u64::from(TOPICS[topic].partitions);
         Place { topic, partition: self.member.client.random.below(count) as i32 }
@@ -138,9 +140,14 @@ impl Producing {
 
     /// A plain batch: sent once, whatever comes of it.
     async fn once(&mut self) -> Come {
-        self.rounds += 1;
         let (place, acks) = (self.some_place(1), self.member.client.random.below(3) as i16 - 1);
         let Some((_, leader)) = self.member.leader(place) else { return gone("no leader") };
+        self.once_at(leader, place, acks).await
+    }
+
+    /// The same to a chosen broker.
+    pub async fn once_at(&mut self, leader: i32, place: Place, acks: i16) -> Come {
+        self.rounds += 1;
         let line = self.member.line(leader).await?;
         let batch = self.make(place, None, self.rounds)?;
         let ended = async {

@@ -135,6 +135,7 @@ pub struct World {
     /// The faults and restarts so far, one a line.
     faults: RefCell<String>,
     loses_files: bool,
+    has_lasting_faults: bool,
     pub has_setbacks: bool,
     pub sim: Sim,
 }
@@ -179,7 +180,9 @@ impl World {
         let random = sim.workload(0);
         // From a source of their own: what else happens on a seed does not depend on them.
         let of_groups = sim.workload(GROUP_STREAM);
-        let has = |random: &Random, one_in| !setup.is_single && random.chance(1, one_in);
+        // Lasting faults take long, so the costly workloads are rarer beside them.
+        let rarer = if setup.lasting { 5 } else { 1 };
+        let has = |random: &Random, one_in| !setup.is_single && random.chance(1, one_in * rarer);
         let groups = (has(&of_groups, 2) || setup.groups).then(|| GroupNumbers::draw(&of_groups));
         let copies = has(&sim.workload(COPY_STREAM), 2) || setup.copies;
         let is_secure = has(&sim.workload(IDENTITY_STREAM), 3) || setup.identities;
@@ -188,6 +191,10 @@ impl World {
         numbers.single = setup.is_single.then(|| Limits::draw(&random));
         numbers.is_secure = is_secure;
         numbers.settings = setup.settings;
+        if setup.lasting {
+            // A leader tells a silent follower from a slow one only after several fetches.
+            numbers.lag_max += Duration::from_millis(2_200);
+        }
         let roles: Vec<(i32, Role)> = match random.chance(1, 3) {
             _ if setup.is_single => vec![(1, Role::Single)],
             true => (1..=3).map(|id| (id, Role::Both)).collect(),
@@ -246,6 +253,7 @@ impl World {
             intruder: is_secure.then(|| Intruder::new(sim.node())),
             faults: RefCell::default(),
             loses_files: setup.lost_files,
+            has_lasting_faults: setup.lasting,
             has_setbacks: setup.setbacks,
             sim,
         };
@@ -357,8 +365,20 @@ impl World {
         if self.loses_files {
             self.lose_files().await;
         }
-        let faults =
-            future::zip(future::zip(self.inject_faults(), self.inject_faults()), self.operate());
+        let mut has_faults = true;
+        if self.has_lasting_faults {
+            Box::pin(self.inject_lasting_faults()).await?;
+            has_faults = self.random.chance(1, 5);
+            if has_faults {
+                self.in_sync().await?;
+            }
+        }
+        let inject = async || {
+            if has_faults {
+                self.inject_faults().await;
+            }
+        };
+        let faults = future::zip(future::zip(inject(), inject()), self.operate());
         let creating = async {
             for number in 0..100 {
                 self.sim.sleep(Duration::from_millis(700)).await;
@@ -447,7 +467,7 @@ impl World {
     }
 
     /// Creates a topic, for as long as it takes.
-    async fn create(&self, admin: &ClusterClient, name: &str, partitions: i32) -> Kept {
+    pub async fn create(&self, admin: &ClusterClient, name: &str, partitions: i32) -> Kept {
         loop {
             match create_once(admin, name, partitions).await {
                 Ok(Some(id)) => {
