@@ -18,6 +18,7 @@ mod copied_offsets;
 mod error;
 mod fetch;
 mod groups;
+mod healing;
 mod health;
 mod lifecycle;
 mod links;
@@ -35,7 +36,11 @@ pub(crate) use copied_offsets::GroupOffsets;
 pub use error::{Error, Result, check};
 pub use fetch::{DECODED_BYTES_MAX, FetchOptions, Fetched, Record};
 pub use groups::{Group, GroupListing, Member};
-pub use health::{Finding, ReachedLimit, Severity, Snapshot, USED_PERCENT_MAX, health};
+pub use healing::{Damaged, DirProgress, Healing};
+pub(crate) use health::slower_than;
+pub use health::{
+    Finding, ReachedLimit, Severity, Snapshot, USED_PERCENT_MAX, health, health_with,
+};
 pub use lifecycle::NewTopic;
 pub(crate) use links::{FAILED, NOT_COMPARED};
 pub use links::{GroupStatus, LinkStatus, MirrorPartition, MirrorStatus};

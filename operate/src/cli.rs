@@ -6,7 +6,8 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 pub mod connection;
 pub mod output;
-pub mod settings;
+pub mod scrub;
+mod settings;
 
 mod acl;
 mod balance;

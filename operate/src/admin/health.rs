@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::{
-    Admin, Cluster, Each, Error, LogDir, Partition, Quorum, Reassignment, Resource, Result, Topic,
-    TopicPartition,
+    Admin, Cluster, Each, Error, Healing, LogDir, Partition, Quorum, Reassignment, Resource,
+    Result, Topic, TopicPartition,
 };
 use crate::units;
 
+mod healing;
 mod limits;
 mod redundancy;
 
+pub use healing::slower_than;
 pub use limits::ReachedLimit;
 
 /// Most use of a volume without a warning, in percent.
@@ -64,7 +66,8 @@ pub struct Finding {
     pub severity: Severity,
     /// `no-controller`, `voter-silent`, `broker-down`, `dir-offline`, `dir-full`, `dir-nearly-full`,
     /// `offline`, `under-min-isr`, `under-replicated`, `skew`, `voters-missing`, `voters-even`,
-    /// `too-few-replicas` or `limit-reached`.
+    /// `too-few-replicas`, `limit-reached`, `dir-stalled`, `dir-slow`, `dir-recovering`, `broker-cut-off`,
+    /// `broker-unreached`, `awaiting-logs` or `replica-damaged`.
     pub kind: &'static str,
     /// The incident in `ringbolt help incidents`.
     pub incident: &'static str,
@@ -199,6 +202,16 @@ pub fn health(snapshot: &Snapshot) -> Vec<Finding> {
                 .map(|it| Finding { topic: Some(topic.name.clone()), ..it }),
         );
     }
+    found.sort_by_key(|finding| finding.severity);
+    found
+}
+
+/// The same with the troubles that the brokers have told [`Admin::healing`].
+pub fn health_with(snapshot: &Snapshot, healing: &Each<i32, Healing>) -> Vec<Finding> {
+    let mut found = healing::findings(healing);
+    let is_asked_for = |name: &String| snapshot.topics.iter().any(|topic| topic.name == *name);
+    found.retain(|it| it.topic.as_ref().is_none_or(is_asked_for));
+    found.extend(health(snapshot));
     found.sort_by_key(|finding| finding.severity);
     found
 }

@@ -306,7 +306,7 @@ fn find(all: Vec<LinkStatus>, name: &str) -> Result<LinkStatus> {
 
 impl Admin {
     /// Sends a request that ApiVersions does not list. Apache Kafka would close the connection.
-    fn call_extension<'q, R: Request<'q>, T>(
+    pub(super) fn call_extension<'q, R: Request<'q>, T>(
         &mut self,
         to: To,
         request: &R,

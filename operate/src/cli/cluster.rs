@@ -24,6 +24,8 @@ enum Verb {
     Move(super::balance::MoveOne),
     /// Take all leadership from a broker, and end when it is safe to stop.
     Drain(super::drain::Drain),
+    /// Read all data from the disks, check it, and repair damage from other replicas.
+    Scrub(super::scrub::Scrub),
     #[command(flatten)]
     Steer(super::steer::Verb),
 }
@@ -37,6 +39,7 @@ impl Line {
             Verb::Balance(line) => line.run(connection),
             Verb::Move(line) => line.run(connection),
             Verb::Drain(line) => line.run(connection),
+            Verb::Scrub(line) => line.run(connection),
         }
     }
 }

@@ -6,19 +6,26 @@ use serde_json::json;
 
 use super::output::{list, or_dash, progress, table};
 use super::{Connection, Exit, Outcome};
-use crate::admin::{Error, Finding, Severity, health};
+use crate::admin::{Error, Finding, Severity, health_with, slower_than};
 use crate::units::{bytes, count, plural};
 
 /// Most findings in the output for people.
 const FINDINGS_MAX: usize = 20;
 /// The warnings that fail `--check`: with them, the loss of one more node may stop clients.
-const FAILING_WARNINGS: [&str; 5] =
-    ["under-replicated", "too-few-replicas", "voter-silent", "voters-missing", "voters-even"];
+const FAILING_WARNINGS: [&str; 6] = [
+    "under-replicated",
+    "too-few-replicas",
+    "voter-silent",
+    "voters-missing",
+    "voters-even",
+    "dir-slow",
+];
 
 pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
     let mut admin = connection.admin()?;
     let snapshot = progress("Asking the brokers", |_| admin.snapshot(None))?;
-    let (cluster, found) = (&snapshot.cluster, health(&snapshot));
+    let healing = admin.healing(&snapshot.cluster);
+    let (cluster, found) = (&snapshot.cluster, health_with(&snapshot, &healing));
     let partitions = || snapshot.topics.iter().flat_map(|topic| &topic.partitions);
     let (mut brokers, mut broker_rows, mut dir_rows) = (Vec::new(), Vec::new(), Vec::new());
     let mut hidden = None;
@@ -35,15 +42,23 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
             _ => "up",
         };
         hidden = hidden.or(told.and_then(|it| it.as_ref().err()?.code()));
-        let mut dirs = Vec::new();
+        let (mut dirs, troubles) = (Vec::new(), healing.get(&id).and_then(|it| it.as_ref().ok()));
         for dir in told.into_iter().flatten().flatten() {
-            let states =
-                [(dir.offline, "offline"), (dir.is_full(), "full"), (dir.cordoned, "cordoned")];
+            let progress = troubles.and_then(|it| it.dirs.iter().find(|it| it.path == dir.path));
+            let states = [
+                (dir.offline, "offline"),
+                (progress.is_some_and(|it| it.is_stalled()), "stalled"),
+                (dir.is_full(), "full"),
+                (dir.cordoned, "cordoned"),
+                (progress.is_some_and(|it| slower_than(&healing, it).is_some()), "slow"),
+                (progress.is_some_and(|it| it.state != "healthy"), "recovering"),
+            ];
             let state = states.iter().find(|it| it.0).map_or("ok", |it| it.1);
             dirs.push(json!({
                 "path": dir.path, "state": state, "replicas": dir.replicas.len(), "bytes": dir.bytes(),
                 "usable_bytes": dir.usable_bytes, "total_bytes": dir.total_bytes,
-                "other_bytes": dir.other_bytes(),
+                "other_bytes": dir.other_bytes(), "probe_us": progress.and_then(|it| it.probe_us),
+                "scrubbed_at_ms": progress.and_then(|it| it.scrubbed_at_ms),
             }));
             let used = or_dash(dir.used_percent().map(|it| format!("{it}%")));
             dir_rows.push([
@@ -60,6 +75,7 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
         brokers.push(json!({
             "id": id, "address": broker.address, "rack": broker.rack, "state": state,
             "leaders": leaders, "replicas": replicas, "out_of_sync": behind, "dirs": dirs,
+            "repairs": troubles.map(|it| it.repairs),
         }));
         broker_rows.push([
             id.to_string(),

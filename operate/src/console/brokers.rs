@@ -6,12 +6,13 @@ use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, link, table};
 use super::{Visit, charts, overview};
-use crate::admin::{Error, LogDir, Result, Snapshot, USED_PERCENT_MAX, health};
+use crate::admin::{Error, LogDir, Result, Snapshot, USED_PERCENT_MAX, health_with};
 use crate::units;
 
 pub(super) fn list(visit: &mut Visit<'_>) -> Result<Page> {
     let snapshot = visit.admin.snapshot(None)?;
-    let found = Vec::from_iter(health(&snapshot).into_iter().filter(|it| it.topic.is_none()));
+    let mut found = health_with(&snapshot, &visit.admin.healing(&snapshot.cluster));
+    found.retain(|it| it.topic.is_none() || it.broker.is_some());
     let dirs =
         snapshot.dirs.iter().flat_map(|(id, dirs)| dirs.iter().flatten().map(|dir| (*id, dir)));
     let is_lost = found.iter().any(|it| it.kind == "no-controller");

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::view::{Page, count, known, note, tile, url};
 use super::{Visit, brokers, groups, runbook};
-use crate::admin::{Finding, LogDir, Result, Severity, health};
+use crate::admin::{Finding, LogDir, Result, Severity, health_with};
 use crate::units;
 
 /// Most topics with one kind of finding that get a line each.
@@ -14,7 +14,7 @@ const TOPICS_MAX: usize = 2;
 
 pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     let (snapshot, console) = (visit.admin.snapshot(None)?, visit.console);
-    let found = health(&snapshot);
+    let found = health_with(&snapshot, &visit.admin.healing(&snapshot.cluster));
     let (all, is_down) = (snapshot.cluster.brokers.len(), |it: &&Finding| it.kind == "broker-down");
     let up = all.saturating_sub(found.iter().filter(is_down).count());
     let hurt = |kind| {

@@ -10,6 +10,7 @@ use coordinator::quorum::Status;
 use engine::env::real::DEVICES;
 use engine::histogram::Counted;
 use engine::ids::BrokerId;
+use net::metrics::health::DirHealth;
 use net::metrics::survey::Survey;
 use net::metrics::{Metrics, Stage};
 use net::process::Node;
@@ -65,6 +66,7 @@ pub struct Dir {
     pub has_failed: bool,
     /// Usable and total bytes.
     pub space: Option<(u64, u64)>,
+    pub health: DirHealth,
 }
 
 /// The cluster in a broker's metadata.
@@ -170,6 +172,7 @@ impl Snapshot {
             path: dir.path.display().to_string(),
             has_failed: dir.has_failed(),
             space: if dir.has_failed() { None } else { system::space(&dir.path) },
+            health: dir.health().clone(),
         });
         let mut flushes = Counted::default();
         DEVICES.flushes.lock().unwrap_or_else(PoisonError::into_inner).add_to(&mut flushes);
@@ -210,6 +213,11 @@ impl Snapshot {
     pub fn request_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let local = self.requests.iter().filter(|((_, stage), _)| *stage == Stage::Local);
         local.map(|((api, _), counted)| (*api, counted.count()))
+    }
+
+    /// One figure of each log directory that has it.
+    pub fn by_dir<T>(&self, of: fn(&DirHealth) -> Option<T>) -> impl Iterator<Item = (&str, T)> {
+        self.dirs.iter().filter_map(move |dir| Some((&*dir.path, of(&dir.health)?)))
     }
 
     /// One figure of each topic.

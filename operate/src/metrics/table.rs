@@ -4,6 +4,7 @@ use super::row::Metric;
 
 mod clients;
 mod cluster;
+mod healing;
 mod kafka;
 mod links;
 mod machine;
@@ -21,6 +22,7 @@ pub const SECTIONS: &[(&str, &[Metric])] = &[
     ("Cluster and quorum", cluster::QUORUM),
     ("Links", links::LINKS),
     ("Storage", machine::STORAGE),
+    ("Healing", healing::HEALING),
     ("Shards and process", machine::PROCESS),
 ];
 

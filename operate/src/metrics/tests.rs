@@ -54,7 +54,12 @@ fn the_largest_page_fits_in_a_mebibyte() {
             }),
             ..GroupLag::default()
         }));
-        let dir = |n| Dir { path: format!("{n:64}"), has_failed: false, space: Some((BIG, BIG)) };
+        let dir = |n| Dir {
+            path: format!("{n:64}"),
+            has_failed: false,
+            health: Default::default(),
+            space: Some((BIG, BIG)),
+        };
         let snapshot = Snapshot {
             event_loop: Some(Default::default()),
             me: BrokerId(1),

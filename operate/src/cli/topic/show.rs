@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::admin::{Admin, OffsetSpec, Resource, Topic, health};
+use crate::admin::{Admin, OffsetSpec, Resource, Topic, health, health_with};
 use crate::cli::output::{list, or_dash, progress, table};
 use crate::cli::{Connection, Outcome, config, status};
 use crate::units::{bytes, count, plural};
@@ -59,7 +59,8 @@ pub(super) fn one(connection: &Connection, admin: &mut Admin, name: &str) -> Out
     })?;
     let mut configs = admin.configs(&Resource::Topic(name.into())).unwrap_or_default();
     configs.retain(|it| it.source == "topic" || VITAL.contains(&it.name.as_str()));
-    let (topic, sizes, mut found) = (&snapshot.topics[0], snapshot.sizes(), health(&snapshot));
+    let (topic, sizes) = (&snapshot.topics[0], snapshot.sizes());
+    let mut found = health_with(&snapshot, &admin.healing(&snapshot.cluster));
     found.retain(|it| {
         it.broker.is_none_or(|id| topic.partitions.iter().any(|it| it.replicas.contains(&id)))
     });

@@ -1,0 +1,126 @@
+//! The troubles that brokers heal by themselves, and their scrubs. Only Ringbolt tells of them.
+
+use net::wire::health::{DescribeHealthRequest, HealthOfDir, StartScrubRequest};
+use serde::Serialize;
+
+use super::{Admin, Cluster, Each, Result, To, TopicPartition, check};
+
+/// The troubles of one broker. Its counts begin at its start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Healing {
+    /// Its log directories that have not failed.
+    pub dirs: Vec<DirProgress>,
+    /// Its damaged replicas, 1,000 at most.
+    pub damaged: Vec<Damaged>,
+    /// Replicas whose damage it has repaired.
+    pub repairs: u64,
+    /// The bytes that it has copied for that.
+    pub repair_bytes: u64,
+    /// The partitions whose clients it sends away, because it is cut off from the cluster.
+    pub resigned: u64,
+    /// Its replicas whose election waits for the logs of other replicas.
+    pub awaiting_logs: u64,
+    /// Milliseconds since it last handed leaderships over because no follower reached it.
+    pub handover_age_ms: Option<u64>,
+}
+
+/// How one log directory writes, and its scrub.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct DirProgress {
+    /// Its absolute path.
+    pub path: String,
+    /// `healthy`, `recovering`, `lagging`, `full` or `stalled`.
+    pub state: String,
+    /// How long it has completed no write although one is due.
+    pub stalled_ms: u64,
+    /// The median time of a small synced write, in microseconds.
+    pub probe_us: Option<u64>,
+    /// Whether a scrub runs, or is about to.
+    pub is_scrubbing: bool,
+    /// The bytes that this scrub has read.
+    pub scrub_bytes: u64,
+    /// The bytes of all logs when it began.
+    pub scrub_total_bytes: u64,
+    /// The damaged places that this scrub has found, or else the last one.
+    pub scrub_findings: u64,
+    /// When the last scrub ended, in milliseconds since 1970.
+    pub scrubbed_at_ms: Option<i64>,
+}
+
+/// A replica with a damaged range.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Damaged {
+    /// Its partition.
+    #[serde(flatten)]
+    pub id: TopicPartition,
+    /// Why it is not repaired yet.
+    pub why: String,
+}
+
+fn count(number: i64) -> u64 {
+    u64::try_from(number).unwrap_or(0)
+}
+
+impl DirProgress {
+    fn of(dir: &HealthOfDir<'_>) -> DirProgress {
+        DirProgress {
+            path: dir.path.to_string(),
+            state: dir.state.to_string(),
+            stalled_ms: count(dir.stalled_ms),
+            probe_us: dir.probe_us.try_into().ok(),
+            is_scrubbing: dir.is_scrubbing,
+            scrub_bytes: count(dir.scrub_bytes),
+            scrub_total_bytes: count(dir.scrub_total_bytes),
+            scrub_findings: count(dir.scrub_findings),
+            scrubbed_at_ms: Some(dir.scrubbed_at_ms).filter(|at| *at >= 0),
+        }
+    }
+
+    /// Whether it has completed no write for the stall timeout.
+    pub fn is_stalled(&self) -> bool {
+        self.state == "stalled"
+    }
+}
+
+impl Admin {
+    /// Asks each broker of `cluster` that is not fenced. An earlier release gives an error.
+    pub fn healing(&mut self, cluster: &Cluster) -> Each<i32, Healing> {
+        let mut all = Each::new();
+        for broker in cluster.brokers.iter().filter(|broker| !broker.fenced) {
+            // A broker that is cut off leaves itself out of Metadata.
+            if self.known.broker(broker.id).is_none() {
+                self.known.brokers.push(broker.clone());
+            }
+            all.insert(broker.id, self.healing_of(broker.id));
+        }
+        all
+    }
+
+    fn healing_of(&mut self, id: i32) -> Result<Healing> {
+        self.call_extension(To::Broker(id), &DescribeHealthRequest::default(), |response| {
+            check(response.error_code, None)?;
+            let damaged = response.damaged.iter().map(|it| Damaged {
+                id: TopicPartition::new(&it.topic, it.partition),
+                why: it.why.to_string(),
+            });
+            Ok(Healing {
+                dirs: response.dirs.iter().map(|dir| DirProgress::of(&dir)).collect(),
+                damaged: damaged.collect(),
+                repairs: count(response.repairs),
+                repair_bytes: count(response.repair_bytes),
+                resigned: count(response.resigned),
+                awaiting_logs: count(response.awaiting_logs),
+                handover_age_ms: response.handover_age_ms.try_into().ok(),
+            })
+        })
+    }
+
+    /// Begins a scrub in each log directory of a broker that has none running.
+    pub fn start_scrub(&mut self, id: i32) -> Result<()> {
+        let request = StartScrubRequest::default();
+        self.call_extension(To::Broker(id), &request, |response| check(response.error_code, None))
+    }
+}

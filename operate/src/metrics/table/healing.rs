@@ -1,0 +1,142 @@
+//! The metrics about troubles that a broker heals by itself.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use coordinator::controller::DirState;
+
+use crate::metrics::row::Panel::{Graph, Trouble};
+use crate::metrics::row::{Alert, Metric, PLAIN};
+
+/// Sick disks, damaged data, and brokers that are cut off.
+pub const HEALING: &[Metric] = &[
+    Metric {
+        name: "ringbolt_log_dir_stalled",
+        labels: &["dir"],
+        help: "1 if a log directory has completed no write for log.dir.stall.timeout.ms.",
+        read: |node, out| {
+            out.each(node.by_dir(|it| Some(u8::from(it.state == DirState::Stalled))));
+        },
+        panels: &[Trouble("Stalled disks", "sum(@{})")],
+        alerts: &[Alert {
+            name: "DiskStalled",
+            query: "max_over_time(@[5m]) == 1",
+            minutes: 0,
+            is_critical: true,
+            summary: "<dir> on <instance> has stopped writing in the last five minutes.",
+            incident: Some("stalled-disk"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_log_dir_probe_seconds",
+        labels: &["dir"],
+        help: "The median time of the last nine small synced writes that probe a log directory of a cluster.",
+        read: |node, out| out.each(node.by_dir(|it| Some(it.probe_time?.as_secs_f64()))),
+        panels: &[Graph("Disk probe, median", "s", "max by (instance, dir) (@{})")],
+        alerts: &[Alert {
+            name: "DiskSlow",
+            query: "@ > 0.1 and @ > on (job) group_left 10 * quantile by (job) (0.5, @)",
+            minutes: 5,
+            is_critical: false,
+            summary: "<dir> on <instance> is more than ten times slower than the other disks.",
+            incident: Some("stalled-disk"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_partitions_resigned",
+        help: "Partitions whose clients this broker sends away, because it is cut off from the cluster.",
+        read: |node, out| out.one(node.metrics.health.resigned.load(Relaxed)),
+        alerts: &[Alert {
+            name: "BrokerCutOff",
+            query: "@ > 0",
+            minutes: 1,
+            is_critical: true,
+            summary: "<instance> reaches neither a controller nor its followers.",
+            incident: Some("cut-off-broker"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_leader_handovers_total",
+        help: "Leaderships that this broker has handed over because no follower reached it.",
+        read: |node, out| out.one(node.metrics.health.handovers.load(Relaxed)),
+        alerts: &[Alert {
+            name: "BrokerUnreached",
+            query: "increase(@[10m]) > 0",
+            minutes: 0,
+            is_critical: false,
+            summary: "No follower reached <instance>, so it has handed partitions over.",
+            incident: Some("cut-off-broker"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_replicas_awaiting_logs",
+        help: "Replicas on this broker whose election waits for the logs of other replicas.",
+        read: |node, out| out.one(node.metrics.health.awaiting_logs.load(Relaxed)),
+        alerts: &[Alert {
+            name: "ElectionWaits",
+            query: "@ > 0",
+            minutes: 1,
+            is_critical: true,
+            summary: "Partitions on <instance> have no leader until more of their replicas are back.",
+            incident: Some("damaged-data"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_replicas_damaged",
+        help: "Replicas on this broker with a damaged range that is not repaired yet.",
+        read: |node, out| out.one(node.metrics.health.damaged().len() as u64),
+        panels: &[Trouble("Damaged replicas", "sum(@{})")],
+        alerts: &[Alert {
+            name: "ReplicaDamaged",
+            query: "@ > 0",
+            minutes: 2,
+            is_critical: true,
+            summary: "<instance> has damaged data that no other replica has repaired.",
+            incident: Some("damaged-data"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_repairs_total",
+        help: "Replicas whose damage was repaired with batches of other replicas.",
+        read: |node, out| out.one(node.metrics.health.repairs.load(Relaxed)),
+        alerts: &[Alert {
+            name: "DamageRepaired",
+            query: "increase(@[1h]) > 0",
+            minutes: 0,
+            is_critical: false,
+            summary: "<instance> has repaired damaged data; its disk or memory may be failing.",
+            incident: Some("damaged-data"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_repair_bytes_total",
+        help: "Bytes that those repairs have copied.",
+        read: |node, out| out.one(node.metrics.health.repair_bytes.load(Relaxed)),
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_scrub_bytes_total",
+        labels: &["dir"],
+        help: "Bytes that the scrubber has read from the device.",
+        read: |node, out| out.each(node.by_dir(|it| Some(it.scrubbed_bytes))),
+        panels: &[Graph("Scrub", "Bps", "sum by (instance, dir) (rate(@{}[]))")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_scrub_end_timestamp_seconds",
+        labels: &["dir"],
+        help: "When the last scrub of a log directory ended; 0: never.",
+        read: |node, out| {
+            out.each(
+                node.by_dir(|it| Some(it.scrubbed_at.map_or(0.0, |at| (at.0 / 1_000) as f64))),
+            );
+        },
+        ..PLAIN
+    },
+];
