@@ -29,6 +29,7 @@ mod engine_log;
 mod error;
 mod fetch;
 mod groups;
+mod healing;
 mod histogram;
 mod history;
 mod idle;
@@ -108,6 +109,8 @@ enum Command {
     /// Three controllers and three brokers: the cost of replication, and how long the cluster
     /// stalls
     Cluster(cluster::Args),
+    /// Three nodes as the packages install them: pauses after a death or a frozen disk, repairs, and scrubs
+    Healing(healing::Args),
     /// From start to the first acknowledged write: empty, and after SIGKILL
     Start(start::Args),
     /// A link beside MirrorMaker 2: catching up with Apache Kafka, a promotion, and memory
@@ -141,6 +144,7 @@ fn main() -> ExitCode {
         Command::Share(args) => share::run(&args),
         Command::Transactions(args) => transactions::run(&args),
         Command::Cluster(args) => cluster::run(&args),
+        Command::Healing(args) => healing::run(&args),
         Command::Start(args) => start::run(&args),
         Command::Link(args) => link::run(&args),
         Command::Acls(args) => acls::run(&args),

@@ -17,7 +17,7 @@ use crate::{row, units};
 
 mod cluster;
 mod frozen;
-mod loop_disk;
+pub mod loop_disk;
 mod single;
 
 /// The scenarios.

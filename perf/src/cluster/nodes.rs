@@ -1,6 +1,7 @@
 //! Starts three controllers and three brokers, a process each, on loopback addresses and in one
 //! temporary data directory. This is the same cluster as `scripts/cluster` starts.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -42,7 +43,7 @@ pub struct NodeArgs {
     pub settings: Vec<String>,
 }
 
-/// The six nodes. Killed when dropped.
+/// The nodes. Killed when dropped.
 pub struct Nodes {
     /// In the order of their ids.
     nodes: Vec<Node>,
@@ -52,29 +53,40 @@ pub struct Nodes {
 
 struct Node {
     id: i32,
-    /// Ports of the client listener, and of the replica or controller listener.
-    ports: [u16; 2],
+    /// Ports of the client, replica and controller listeners.
+    ports: [u16; 3],
+    data: PathBuf,
     child: Option<Child>,
 }
 
 impl Nodes {
     /// Starts all of them, and waits until the brokers serve.
     pub fn start(args: &NodeArgs) -> Result<Nodes, PerfError> {
+        Nodes::start_with(args, &COORDINATORS, &[])
+    }
+
+    /// The same with three nodes that are broker and controller, with their data in `dirs`.
+    pub fn start_combined(args: &NodeArgs, dirs: &[PathBuf]) -> Result<Nodes, PerfError> {
+        Nodes::start_with(args, &BROKERS, dirs)
+    }
+
+    fn start_with(args: &NodeArgs, voters: &[i32], dirs: &[PathBuf]) -> Result<Nodes, PerfError> {
         let mut data = DataDir::new(args.data.as_deref())?;
         if args.keep {
             data.keep();
         }
-        let ports = free_ports(2 * (BROKERS.len() + COORDINATORS.len()))?;
-        let node = |(id, ports): (&i32, &[u16])| Node {
-            id: *id,
-            ports: [ports[0], ports[1]],
+        let ids = BTreeSet::from_iter(BROKERS.iter().chain(voters).copied());
+        let (ports, mut dirs) = (free_ports(3 * ids.len())?, dirs.iter().cloned());
+        let node = |(&id, ports): (&i32, &[u16])| Node {
+            id,
+            ports: [ports[0], ports[1], ports[2]],
+            data: dirs.next().unwrap_or_else(|| data.path().join(id.to_string())),
             child: None,
         };
-        let ids = BROKERS.iter().chain(&COORDINATORS);
-        let nodes = ids.zip(ports.chunks(2)).map(node).collect();
+        let nodes = ids.iter().zip(ports.chunks(3)).map(node).collect();
         let mut nodes = Nodes { nodes, binary: binary(args.broker.as_deref())?, data };
-        for id in COORDINATORS.into_iter().chain(BROKERS) {
-            nodes.configure(id, &args.settings)?;
+        for &id in ids.iter().rev() {
+            nodes.configure(id, voters, &args.settings)?;
             nodes.launch(id)?;
         }
         BROKERS.iter().try_for_each(|&id| nodes.wait_ready(id))?;
@@ -177,11 +189,14 @@ impl Nodes {
         self.path().join(format!("{id}.{kind}"))
     }
 
-    fn configure(&self, id: i32, more: &[String]) -> Result<(), PerfError> {
-        let voter = |id| format!("{id}@127.0.0.1:{}", self.node(id).ports[1]);
-        let voters = COORDINATORS.map(voter).join(",");
-        let [clients, nodes] = self.node(id).ports;
-        let data = self.path().join(id.to_string());
+    fn configure(&self, id: i32, voters: &[i32], more: &[String]) -> Result<(), PerfError> {
+        let voter = |id: &i32| format!("{id}@127.0.0.1:{}", self.node(*id).ports[2]);
+        let Node { ports: [clients, nodes, control], data, .. } = self.node(id);
+        let (roles, and_control) = match voters.contains(&id) {
+            true => ("broker,controller", format!(",CONTROLLER://127.0.0.1:{control}")),
+            false => ("broker", String::new()),
+        };
+        let voters = Vec::from_iter(voters.iter().map(voter)).join(",");
         let mut lines = vec![
             format!("node.id={id}"),
             "cluster.id=perf-cluster".into(),
@@ -192,10 +207,10 @@ impl Nodes {
             format!("log.dirs={}", data.display()),
         ];
         lines.extend(match BROKERS.contains(&id) {
-            false => vec![format!("listeners=CONTROLLER://127.0.0.1:{nodes}")],
+            false => vec![format!("listeners=CONTROLLER://127.0.0.1:{control}")],
             true => vec![
-                "process.roles=broker".into(),
-                format!("listeners=CLIENT://127.0.0.1:{clients},REPLICATION://127.0.0.1:{nodes}"),
+                format!("process.roles={roles}"),
+                format!("listeners=CLIENT://127.0.0.1:{clients},REPLICATION://127.0.0.1:{nodes}{and_control}"),
                 "inter.broker.listener.name=REPLICATION".into(),
                 "shards=1".into(),
             ],

@@ -45,6 +45,12 @@ impl Acked {
         pairs.map(|pair| pair[1] - pair[0]).max().unwrap_or_else(|| to - from)
     }
 
+    /// The same, and a pause that has not ended by `to` counts until then.
+    pub fn longest_until(&self, from: Instant, to: Instant) -> Duration {
+        let last = self.at.last().copied().unwrap_or(from);
+        self.longest(from, to).max(to.saturating_duration_since(last))
+    }
+
     /// All times between two acknowledgements before a point, in order of their length.
     pub fn usual(&self, to: Instant) -> Vec<Duration> {
         let before: Vec<Instant> = self.at.iter().copied().filter(|at| *at < to).collect();
@@ -77,10 +83,7 @@ enum Attempt {
 
 /// Begins to write to a partition, of which `leader` is believed to be the leader.
 pub fn begin(nodes: &Nodes, topic: &Topic, partition: i32, leader: i32) -> Writing {
-    let writer = Writer::new(nodes, topic, partition, leader);
-    let stop = Arc::new(AtomicBool::new(false));
-    let told = stop.clone();
-    Writing { stop, thread: thread::spawn(move || writer.run(&told)) }
+    Writer::new(nodes, topic, partition, leader).begin(Duration::ZERO)
 }
 
 impl Writing {
@@ -112,10 +115,18 @@ impl Writer {
         Ok(())
     }
 
-    fn run(mut self, stop: &AtomicBool) -> Result<Acked, PerfError> {
+    /// Begins to write, with a pause after each attempt.
+    pub fn begin(self, pause: Duration) -> Writing {
+        let stop = Arc::new(AtomicBool::new(false));
+        let told = stop.clone();
+        Writing { stop, thread: thread::spawn(move || self.run(&told, pause)) }
+    }
+
+    fn run(mut self, stop: &AtomicBool, pause: Duration) -> Result<Acked, PerfError> {
         let mut acked = Acked::default();
         while !stop.load(Ordering::Acquire) {
             self.step(&mut acked)?;
+            thread::sleep(pause);
         }
         Ok(acked)
     }
