@@ -182,7 +182,8 @@ impl World {
         let of_groups = sim.workload(GROUP_STREAM);
         // Lasting faults take long, so the costly workloads are rarer beside them.
         let rarer = if setup.lasting { 5 } else { 1 };
-        let has = |random: &Random, one_in| !setup.is_single && random.chance(1, one_in * rarer);
+        let has =
+            |random: &Random, one_in: u64| !setup.is_single && random.chance(1, one_in * rarer);
         let groups = (has(&of_groups, 2) || setup.groups).then(|| GroupNumbers::draw(&of_groups));
         let copies = has(&sim.workload(COPY_STREAM), 2) || setup.copies;
         let is_secure = has(&sim.workload(IDENTITY_STREAM), 3) || setup.identities;
