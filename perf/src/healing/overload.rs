@@ -44,7 +44,7 @@ pub fn run(args: &Args, cluster: &mut Cluster, report: &Report) -> Result<(), Pe
             row![what, count, format!("0 {}", verdict(count as f64, 0.0, false))]
         });
     let title = format!(
-        "{:.0} s of acks=all as fast as possible ({}), with {} stalls of {STALL:?}",
+        "{:.0} s of acks=all as fast as possible ({} MB/s), with {} stalls of {STALL:?}",
         took.as_secs_f64(),
         units::megabytes(bytes? as f64 / took.as_secs_f64()),
         stalls?,

@@ -3,22 +3,31 @@
 //! Followers that are slow still send requests, at least one for each `replica.fetch.wait.max.ms`. If all in-sync followers
 //! are silent while the controller hears them, the fault is probably this broker's. If it is that of a link, the successor
 //! hands back. So a partition is handed over only once in a while, and after that its ISR shrinks.
+//!
+//! A request may arrive over a link that carries no response. So a follower must also answer a call.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use coordinator::controller::{HealingMutant, Reply, Request};
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use engine::mutants::is_active;
 use engine::time::Instant;
 
+use crate::broker::concurrency::together;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
+use crate::transport::link::LinkError;
+use crate::wire::metadata::MetadataRequest;
 
 /// A partition is handed over once in so many times `replica.lag.time.max.ms`.
 const LAGS_BETWEEN: u32 = 10;
+/// Shortest wait for a follower's answer.
+const PATIENCE_MIN: Duration = Duration::from_millis(500);
+const METADATA_VERSION: i16 = 12;
 
 /// One shard's memory of followers and handovers.
 #[derive(Default)]
@@ -28,7 +37,7 @@ struct Contacts {
     handed_over: RefCell<BTreeMap<TopicPartition, Instant>>,
 }
 
-/// A leadership whose ISR is about to shrink, with its in-sync followers.
+/// A leadership whose ISR is about to shrink to the leader, with its in-sync followers.
 pub(super) type Shrinking = (TopicPartition, LeaderEpoch, Vec<BrokerId>);
 
 /// The place for the time of a follower's last request.
@@ -46,7 +55,11 @@ pub(super) async fn unless_reached<E: NetEnv>(
     if shrinking.is_empty() || is_active(HealingMutant::UnreachedLeaderShrinks) {
         return BTreeSet::new();
     }
-    let (reached, now) = (reached_by(shard).await, shard.env().now());
+    let mut heard = heard_by(shard).await;
+    heard.retain(|one| shrinking.iter().any(|(.., followers)| followers.contains(one)));
+    let calls = heard.into_iter().map(async |one| answers(shard, one).await.then_some(one));
+    let reached = BTreeSet::from_iter(together(calls.collect()).await.into_iter().flatten());
+    let now = shard.env().now();
     let handed_over = &shard.state::<Contacts>().handed_over;
     let between = shard.options().broker.replication.lag_max * LAGS_BETWEEN;
     handed_over.borrow_mut().retain(|_, at| now.since(*at) < between);
@@ -69,8 +82,16 @@ pub(super) async fn unless_reached<E: NetEnv>(
     ids
 }
 
+/// Whether a call gets any answer in time, even a refusal.
+async fn answers<E: NetEnv>(shard: &Shard<E>, follower: BrokerId) -> bool {
+    let request = MetadataRequest { topics: Some(Vec::new().into()), ..Default::default() };
+    let patience = (shard.options().broker.replication.lag_max / 10).max(PATIENCE_MIN);
+    let call = shard.partitions().peers.call(shard, follower, &request, METADATA_VERSION, patience);
+    !matches!(Box::pin(call).await, Err(LinkError::TimedOut(_)))
+}
+
 /// The followers that have lately sent a request to any shard.
-async fn reached_by<E: NetEnv>(shard: &Shard<E>) -> BTreeSet<BrokerId> {
+async fn heard_by<E: NetEnv>(shard: &Shard<E>) -> BTreeSet<BrokerId> {
     let recent = |shard: &Shard<E>| {
         let (config, now) = (shard.options().broker.replication, shard.env().now());
         let silence_min = (config.lag_max / 2).max(2 * config.fetch_wait_max);

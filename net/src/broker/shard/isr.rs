@@ -121,8 +121,8 @@ async fn propose<E: NetEnv>(shard: &Shard<E>, wishes: Vec<Wish<E>>) {
     let epoch = image.broker(me).map_or(BrokerEpoch(-1), |broker| broker.epoch);
     let shrinking = wishes.iter().filter_map(|(id, partition, alter)| {
         let followers = Vec::from_iter(partition.isr()?.into_iter().filter(|it| *it != me));
-        let leaves = |one: &BrokerId| alter.isr.iter().all(|(member, _)| member != one);
-        followers.iter().any(leaves).then_some((*id, alter.leader_epoch, followers))
+        let is_alone = alter.isr.iter().all(|(member, _)| *member == me) && !followers.is_empty();
+        is_alone.then_some((*id, alter.leader_epoch, followers))
     });
     let handed_over = handover::unless_reached(shard, epoch, shrinking.collect()).await;
     let mut sent: BTreeMap<TopicPartition, (Partition<E>, Sent)> = BTreeMap::new();
