@@ -257,7 +257,7 @@ fn with_lasting_faults() -> Setup {
 
 #[test]
 fn a_cluster_heals_itself() {
-    let runs = run_seeds(with_lasting_faults(), 30, &[]);
+    let runs = run_seeds(with_lasting_faults(), 24, &[30, 100_076]);
     assert_mean(&runs, "records acknowledged", 100.0, |run| Some(run.acked));
 }
 

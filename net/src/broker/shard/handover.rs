@@ -2,7 +2,7 @@
 //!
 //! Followers that are slow still send requests, at least one for each `replica.fetch.wait.max.ms`. If all in-sync followers
 //! are silent while the controller hears them, the fault is probably this broker's. If it is that of a link, the successor
-//! hands back. So a partition is handed over only once in a while, and after that its ISR shrinks.
+//! hands back. So a partition is handed over only once for each of those followers, and after that its ISR shrinks.
 //!
 //! A request may arrive over a link that carries no response. So a follower must also answer a call.
 
@@ -23,7 +23,7 @@ use crate::env::NetEnv;
 use crate::transport::link::LinkError;
 use crate::wire::metadata::MetadataRequest;
 
-/// A partition is handed over once in so many times `replica.lag.time.max.ms`.
+/// A handover is remembered for so many times `replica.lag.time.max.ms`.
 const LAGS_BETWEEN: u32 = 10;
 /// Shortest wait for a follower's answer.
 const PATIENCE_MIN: Duration = Duration::from_millis(500);
@@ -34,7 +34,8 @@ const METADATA_VERSION: i16 = 12;
 struct Contacts {
     /// When each follower last sent a request to this shard.
     heard: RefCell<BTreeMap<BrokerId, Rc<Cell<Instant>>>>,
-    handed_over: RefCell<BTreeMap<TopicPartition, Instant>>,
+    /// How often each partition has lately been handed over, and when last.
+    handed_over: RefCell<BTreeMap<TopicPartition, (usize, Instant)>>,
 }
 
 /// A leadership whose ISR is about to shrink to the leader, with its in-sync followers.
@@ -62,9 +63,10 @@ pub(super) async fn unless_reached<E: NetEnv>(
     let now = shard.env().now();
     let handed_over = &shard.state::<Contacts>().handed_over;
     let between = shard.options().broker.replication.lag_max * LAGS_BETWEEN;
-    handed_over.borrow_mut().retain(|_, at| now.since(*at) < between);
+    handed_over.borrow_mut().retain(|_, (_, at)| now.since(*at) < between);
     shrinking.retain(|(id, _, followers)| {
-        !followers.iter().any(|it| reached.contains(it)) && !handed_over.borrow().contains_key(id)
+        let count = handed_over.borrow().get(id).map_or(0, |(count, _)| *count);
+        count < followers.len() && !followers.iter().any(|it| reached.contains(it))
     });
     let ids = BTreeSet::from_iter(shrinking.iter().map(|(id, ..)| *id));
     let partitions = Vec::from_iter(shrinking.into_iter().map(|(id, epoch, _)| (id, epoch)));
@@ -77,7 +79,11 @@ pub(super) async fn unless_reached<E: NetEnv>(
         let health = &shard.options().metrics.health;
         health.handovers.fetch_add(ids.len() as u64, Ordering::Relaxed);
         *health.handed_over_at() = Some(shard.env().wall());
-        handed_over.borrow_mut().extend(ids.iter().map(|id| (*id, now)));
+        for id in &ids {
+            let mut handed_over = handed_over.borrow_mut();
+            let (count, at) = handed_over.entry(*id).or_insert((0, now));
+            (*count, *at) = (*count + 1, now);
+        }
     }
     ids
 }

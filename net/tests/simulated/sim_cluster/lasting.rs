@@ -13,8 +13,8 @@ use super::world::{TOPICS, World, places};
 
 /// The number and the random stream of the client that looks whether writes succeed.
 const PROBE: u32 = 2_200;
-/// Within so long writes succeed again. A handover and the successor's smaller ISR each take up to 1.5 times `lag_max`.
-const RESUMED_MAX: Duration = Duration::from_secs(20);
+/// Within so long writes succeed again. Two handovers and the successor's smaller ISR each take up to 1.5 times `lag_max`.
+const RESUMED_MAX: Duration = Duration::from_secs(30);
 /// Within so long a killed broker is fenced: less than the shortest session.
 const NOTICED_MAX: Duration = Duration::from_millis(200);
 
