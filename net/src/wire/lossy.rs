@@ -89,6 +89,8 @@ static SHAPES: &[(i16, Shape)] = shapes![
     share_group_offsets::DeleteShareGroupOffsetsRequest<'_>,
     links::DescribeLinksRequest,
     links::AlterLinkRequest<'_>,
+    health::DescribeHealthRequest,
+    health::StartScrubRequest,
 ];
 
 /// The frame with a valid client id; `None` if it has one, or is malformed.

@@ -53,7 +53,10 @@ pub(super) async fn unless_reached<E: NetEnv>(
     epoch: BrokerEpoch,
     mut shrinking: Vec<Shrinking>,
 ) -> BTreeSet<TopicPartition> {
-    if shrinking.is_empty() || is_active(HealingMutant::UnreachedLeaderShrinks) {
+    // Unless a dead follower is fenced before it lags, its silence says nothing about this broker.
+    let broker = &shard.options().broker;
+    let is_told = broker.topics.session_timeout.is_some_and(|it| it < broker.replication.lag_max);
+    if shrinking.is_empty() || !is_told || is_active(HealingMutant::UnreachedLeaderShrinks) {
         return BTreeSet::new();
     }
     let mut heard = heard_by(shard).await;

@@ -432,6 +432,7 @@ fn options(machine: &Node, me: BrokerId, cluster: &ClusterId, shards: usize) -> 
     options.me = me;
     options.journal.part_bytes = 64 << 10;
     options.broker.replication = replication;
+    options.broker.topics.session_timeout = None;
     let endpoint = |listener: &str, port| Endpoint {
         listener: listener.into(),
         host: SimNet::address(machine).to_string(),
