@@ -145,6 +145,8 @@ impl<E: Env> Inner<E> {
             {
                 segment.failed_reads.update(|count| count + 1);
                 self.note_damage(segment, end - 1, "the device cannot read it");
+                // The repair needs the turn of a checkpoint that waits for this writer.
+                self.waits_for_room.raise(self.waits_for_room.value() + 1);
                 Err(later())
             }
             Err(error) => Err(error),
