@@ -25,6 +25,7 @@ mod epoll;
 mod file;
 mod line;
 mod pools;
+mod processors;
 mod ring;
 mod syscalls;
 #[cfg(test)]

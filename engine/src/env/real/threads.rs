@@ -9,10 +9,11 @@ use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::sched::sched_getaffinity;
 use nix::unistd::Pid;
 
 use super::pools::Pools;
+use super::processors::{self, Claim};
 use super::{RealEnv, Runtime, Tasks, epoll, uring};
 use crate::env::activity::{Activity, Tracked};
 
@@ -208,6 +209,10 @@ fn pools(shards: usize) -> Result<Arc<Pools>, StartError> {
 
 /// Creates the executor of the shard that will run on this thread, and its claim on a processor.
 fn make(options: &ShardOptions, shard: usize) -> Result<(Executor, Option<File>), StartError> {
+    let of_thread = |source| StartError::Thread { shard, source };
+    let claim = if options.pin { processors::claim(shard).map_err(of_thread)? } else { None };
+    // The executor's memory comes from the right NUMA node, and its blocking threads may use all of that node.
+    claim.iter().try_for_each(Claim::enter_node).map_err(of_thread)?;
     let executor = match options.runtime {
         Runtime::Epoll => epoll::make().map(Executor::Epoll),
         Runtime::Uring => {
@@ -215,52 +220,5 @@ fn make(options: &ShardOptions, shard: usize) -> Result<(Executor, Option<File>)
         }
     };
     let executor = executor.map_err(|source| StartError::Executor { shard, source })?;
-    let processor = if options.pin { pin(shard) } else { Ok(None) };
-    Ok((executor, processor.map_err(|source| StartError::Thread { shard, source })?))
-}
-
-/// Pins this thread to an allowed processor that no other shard of the machine has: the first free
-/// one from the `shard`-th on. Call it after the executor has created its blocking threads, which
-/// would inherit the pinning.
-///
-/// A shard has a processor while it holds a lock on its directory in sysfs, which the kernel gives
-/// back however the process ends. Only nodes that see the same sysfs see each other: containers
-/// have their own.
-fn pin(shard: usize) -> io::Result<Option<File>> {
-    let this_thread = Pid::from_raw(0);
-    let allowed = sched_getaffinity(this_thread)?;
-    let mut cpus: Vec<usize> =
-        (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu).unwrap_or(false)).collect();
-    spread(&mut cpus, |cpu| {
-        let entries = std::fs::read_dir(format!("/sys/devices/system/cpu/cpu{cpu}")).ok()?;
-        entries.flatten().find_map(|it| it.file_name().to_str()?.strip_prefix("node")?.parse().ok())
-    });
-    let first = shard % cpus.len();
-    cpus.rotate_left(first);
-    let free = cpus.into_iter().find_map(|cpu| {
-        let directory = File::open(format!("/sys/devices/system/cpu/cpu{cpu}")).ok()?;
-        directory.try_lock().ok()?;
-        Some((cpu, directory))
-    });
-    let Some((cpu, directory)) = free else { return Ok(None) };
-    let mut one = CpuSet::new();
-    one.set(cpu)?;
-    sched_setaffinity(this_thread, &one)?;
-    Ok(Some(directory))
-}
-
-/// Orders processors so that their NUMA nodes take turns.
-fn spread(cpus: &mut [usize], node_of: impl Fn(usize) -> Option<usize>) {
-    let mut seen = std::collections::BTreeMap::new();
-    let rank = |&cpu| (*seen.entry(node_of(cpu)).and_modify(|count| *count += 1).or_insert(0), cpu);
-    let mut ranked: Vec<(usize, usize)> = cpus.iter().map(rank).collect();
-    ranked.sort_unstable();
-    cpus.iter_mut().zip(ranked).for_each(|(place, (_, cpu))| *place = cpu);
-}
-
-#[test]
-fn shards_alternate_between_numa_nodes() {
-    let mut cpus = [0, 1, 2, 3, 4, 5];
-    spread(&mut cpus, |cpu| Some(cpu / 3));
-    assert_eq!(cpus, [0, 3, 1, 4, 2, 5]);
+    Ok((executor, claim.map(Claim::pin).transpose().map_err(of_thread)?))
 }
