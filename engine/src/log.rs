@@ -170,6 +170,8 @@ pub struct Shared<E: Env> {
     pub(crate) has_rising_epochs: bool,
     /// Rises when a log finds damage.
     damage_found: Watch,
+    /// See [`Shared::take_changed`].
+    changed: Rc<recovery::Changed<E>>,
     /// Limits.
     pub bounds: Bounds,
 }
@@ -194,6 +196,7 @@ impl<E: Env> Shared<E> {
             small,
             has_rising_epochs: false,
             damage_found: Watch::new(0),
+            changed: Rc::default(),
             bounds,
         }
     }
@@ -262,8 +265,10 @@ pub(crate) struct Inner<E: Env> {
     pub promise: disk::Promise,
     /// One task at a time writes a checkpoint, or removes or replaces segments.
     pub checkpoint_turns: Turns,
-    /// Rises while the task that has that turn waits for room.
+    /// Rises while the task that has that turn waits for room, or the writer for a repair.
     pub waits_for_room: Watch,
+    /// [`Shared::take_changed`] is going to name it.
+    pub has_changed: Cell<bool>,
     /// See [`Log::committed`].
     pub committed: Cell<Offset>,
     /// Present while it may keep its active segment open for writes.

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::rc::{Rc, Weak};
 
-use super::{Inner, Log};
+use super::{Inner, Log, Shared};
 use crate::env::{Env, File, Open, Queue};
 use crate::segment::Segment;
 use crate::wait::Turns;
@@ -32,6 +32,8 @@ pub(super) struct OpenFiles<E: Env> {
     /// The logs with a claim, by its number: oldest first.
     claims: RefCell<BTreeMap<u64, Weak<Inner<E>>>>,
     next_claim: Cell<u64>,
+    /// See [`Shared::limit_written_files`].
+    claims_max: Cell<Option<usize>>,
     closing: Turns,
     /// Each running flush holds a clone.
     pub flushes: Rc<()>,
@@ -39,8 +41,15 @@ pub(super) struct OpenFiles<E: Env> {
 
 impl<E: Env> Default for OpenFiles<E> {
     fn default() -> OpenFiles<E> {
-        let (read, claims, next_claim, flushes) = Default::default();
-        OpenFiles { read, claims, next_claim, flushes, closing: Turns::new(CLOSING_MAX) }
+        let (read, claims, next_claim, claims_max, flushes) = Default::default();
+        OpenFiles {
+            read,
+            claims,
+            next_claim,
+            claims_max,
+            flushes,
+            closing: Turns::new(CLOSING_MAX),
+        }
     }
 }
 
@@ -58,13 +67,24 @@ impl<E: Env> Drop for Claim<E> {
     }
 }
 
+impl<E: Env> Shared<E> {
+    /// Lowers [`Bounds::written_files_max`](super::Bounds::written_files_max) while others need the descriptors.
+    pub fn limit_written_files(&self, count: usize) {
+        self.files.claims_max.set(Some(count.clamp(1, self.bounds.written_files_max.max(1))));
+    }
+
+    fn written_files_max(&self) -> usize {
+        self.files.claims_max.get().unwrap_or(self.bounds.written_files_max)
+    }
+}
+
 impl<E: Env> Log<E> {
     /// Whether an append stays within the shard's limit of open files. If not, call
     /// [`Log::claim_file`] first.
     pub fn may_keep_file(&self) -> bool {
         let shared = &self.0.shared;
         self.0.claim.borrow().is_some()
-            || shared.files.claims.borrow().len() < shared.bounds.written_files_max
+            || shared.files.claims.borrow().len() < shared.written_files_max()
     }
 
     /// Waits until an append stays within the shard's limit of open files: about one flush of another
@@ -82,7 +102,7 @@ impl<E: Env> Inner<E> {
     /// one, and a client's timestamps could end one in each log at once.
     pub(super) fn may_roll_for_age(&self) -> bool {
         let flushes = Rc::strong_count(&self.shared.files.flushes) - 1;
-        flushes < (self.shared.bounds.written_files_max / 16).max(ROLLING_MIN)
+        flushes < (self.shared.written_files_max() / 16).max(ROLLING_MIN)
     }
 
     async fn take_claim(&self) {
@@ -111,7 +131,7 @@ impl<E: Env> Inner<E> {
     /// gets a second chance.
     fn surplus(&self) -> Option<Rc<Inner<E>>> {
         let claims = &self.shared.files.claims;
-        if claims.borrow().len() <= self.shared.bounds.written_files_max {
+        if claims.borrow().len() <= self.shared.written_files_max() {
             return None;
         }
         let oldest = || claims.borrow().values().next().and_then(Weak::upgrade);

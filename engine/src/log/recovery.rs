@@ -50,6 +50,7 @@ mod gaps;
 mod observe;
 mod salvage;
 
+pub(super) use extent::Changed;
 pub use extent::{Expected, Extent};
 pub use salvage::Salvage;
 
@@ -291,12 +292,14 @@ impl<E: Env> Log<E> {
             promise: Promise::new(&shared.disk),
             checkpoint_turns: Turns::default(),
             waits_for_room: Watch::new(0),
+            has_changed: false.into(),
             claim: None.into(),
             gate: Gate::default(),
             observer: None.into(),
             me: me.clone(),
         }));
         log.0.keep_room(&log.0.state.borrow());
+        log.0.note_change();
         Ok((log, recovered))
     }
 }

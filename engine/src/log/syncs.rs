@@ -262,6 +262,7 @@ impl<E: Env> Inner<E> {
         // A replay of the journal also makes up for a kill.
         state.written.raise(end);
         state.synced.raise(end);
+        self.note_change();
         drop(state);
         if end > before {
             self.tell_observer();

@@ -405,6 +405,7 @@ impl<E: Env> Inner<E> {
         ];
         drop(guard);
         watches.iter().for_each(Watch::close);
+        self.note_change();
         self.tell_observer();
         Ok(gone)
     }

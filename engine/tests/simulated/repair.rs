@@ -170,3 +170,57 @@ fn mutants_are_caught() {
         seeds::catch(mutant, |seed, mutant| mutants::with(mutant, || run(seed)));
     }
 }
+
+#[test]
+fn a_checkpoint_does_not_keep_the_last_block_from_its_repair() {
+    let sim = Sim::new(1);
+    let (node, config) = (sim.node(), LogConfig::default());
+    let append = |env: &SimEnv, log: &Log<SimEnv>| {
+        let mut builder = BatchBuilder::new(1 << 20);
+        builder
+            .push(&NewRecord { timestamp: engine::time::Timestamp(1), ..Default::default() })
+            .unwrap();
+        let rules = log.config().rules(&EngineLimits::default(), env.wall());
+        log.append(&batch::check(&builder.build().unwrap(), &rules).unwrap(), LeaderEpoch(0))
+            .unwrap();
+    };
+    let env = node.env();
+    node.run(async {
+        env.create_dir("/data".as_ref()).await.unwrap();
+        let (store, logs) = open(&env, &config).await;
+        logs.iter().for_each(|log| append(&env, log));
+        store.close().await.unwrap();
+    });
+    node.end(End::Kill);
+    let env = node.env();
+    let content = node.run(async {
+        let (_store, [log, other]) = open(&env, &config).await;
+        let is_segment = |it: &String| it.contains("hurt/") && it.ends_with(".log");
+        let path = node.disk().files().into_iter().find(is_segment).unwrap();
+        assert!(node.disk().spoil(Path::new(&path), 0));
+        append(&env, &log);
+        let repair = async {
+            env.sleep_until(env.now().after(std::time::Duration::from_secs(1))).await;
+            assert!(log.is_damaged());
+            log.repair(&Other(other), &mut 0).await.unwrap();
+        };
+        let _ = futures_lite::future::zip(log.maintain(), repair).await;
+        log.flush().await.unwrap();
+        read(&log).await
+    });
+    assert!(matches!(content, Some((all, None)) if all.len() == 2));
+}
+
+#[test]
+fn only_logs_that_have_changed_are_named() {
+    let node = Sim::new(1).node();
+    let env = node.env();
+    let counts = node.run(async {
+        env.create_dir("/data".as_ref()).await.unwrap();
+        let (store, logs) = open(&env, &LogConfig::default()).await;
+        let before = store.shared().take_changed().len();
+        fill(&env, &logs, &Random::new(1, engine::env::sim::Stream::Workload, 0)).await;
+        [before, store.shared().take_changed().len(), store.shared().take_changed().len()]
+    });
+    assert_eq!(counts, Some([0, 2, 0]));
+}

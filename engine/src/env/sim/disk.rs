@@ -579,8 +579,9 @@ impl Disk {
     fn room_for(&self, file: FileId, pos: u64, len: u64) -> u64 {
         let Some(capacity) = self.faults.capacity else { return len };
         let content = &self.inodes[&file].content;
-        let free = capacity.saturating_sub(self.blocks_used());
-        if content.blocks_needed(pos, len) <= free { len } else { content.fitting(pos, len, free) }
+        let needed = content.blocks_needed(pos, len);
+        let free = if needed == 0 { 0 } else { capacity.saturating_sub(self.blocks_used()) };
+        if needed <= free { len } else { content.fitting(pos, len, free) }
     }
 
     fn inodes_mut(&mut self, file: FileId) -> &mut Content {

@@ -5,10 +5,13 @@
 //! The record may lag, and no truncation has to wait for it. A truncation first writes both checkpoints, so an
 //! extent binds only a log that has written fewer than two since.
 
+use std::cell::RefCell;
+use std::rc::Weak;
+
 use crate::checkpoint::SLOTS;
 use crate::env::Env;
 use crate::ids::{LeaderEpoch, Offset};
-use crate::log::{Log, Status};
+use crate::log::{Inner, Log, Shared, Status};
 
 /// The synced end of a log at some time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,5 +54,30 @@ impl<E: Env> Log<E> {
             epoch: epoch.unwrap_or(LeaderEpoch(-1)),
             sequence: self.0.checkpoint.get().sequence,
         })
+    }
+}
+
+/// The logs whose extent may have changed; `None` until somebody asks for them.
+pub(in crate::log) type Changed<E> = RefCell<Option<Vec<Weak<Inner<E>>>>>;
+
+impl<E: Env> Shared<E> {
+    /// The logs that were opened, synced or truncated since the last call. The first call begins to collect them.
+    pub fn take_changed(&self) -> Vec<Log<E>> {
+        let all = self.changed.replace(Some(Vec::new())).into_iter().flatten();
+        all.filter_map(|log| log.upgrade())
+            .inspect(|log| log.has_changed.set(false))
+            .map(Log)
+            .collect()
+    }
+}
+
+impl<E: Env> Inner<E> {
+    pub(in crate::log) fn note_change(&self) {
+        if !self.has_changed.get()
+            && let Some(all) = &mut *self.shared.changed.borrow_mut()
+        {
+            self.has_changed.set(true);
+            all.push(self.me.clone());
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! The rounds that a shard makes over its partitions: checkpoints and retention.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
 
-use crate::broker::extents::{ROUND_PAUSE, WRITES_PER_PAUSE};
+use crate::broker::extents::{PAUSES_PER_FULL_ROUND, ROUND_PAUSE, WRITES_PER_PAUSE};
 use crate::broker::opening;
 use crate::broker::partitions::Partitions;
 use crate::broker::producers;
@@ -112,9 +112,15 @@ pub async fn store_extents<E: NetEnv>(partitions: Rc<Partitions<E>>) {
         future::or(stopping, env.sleep_until(env.now().after(time))).await;
         partitions.cx.phase.stopping.value() > 0
     };
+    let mut all_at = env.now();
     while !stops_within(pause).await {
-        let mut ids = Vec::new();
-        partitions.for_each(|id, _| ids.push(id));
+        let changed = partitions.cx.stores.working().flat_map(|(_, it)| it.shared().take_changed());
+        let mut ids = BTreeSet::from_iter(changed.map(|log| log.identity()));
+        if env.now() >= all_at {
+            // A write may have failed, or a log was not ready for it.
+            all_at = env.now().after(pause * PAUSES_PER_FULL_ROUND);
+            partitions.for_each(|id, _| _ = ids.insert(id));
+        }
         for id in ids {
             let Some(partition) = partitions.opened(id) else { continue };
             if partitions.cx.stores.store_extent(env, partition.log()).await

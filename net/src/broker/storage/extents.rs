@@ -24,7 +24,9 @@ const SLOT_BYTES: usize = 32;
 /// The end, the sequence number and the epoch. Their checksum follows.
 const BODY_BYTES: usize = 20;
 
-/// The pause between two rounds over a shard's logs.
+/// After so many pauses a round also looks at the logs that have not changed.
+pub(crate) const PAUSES_PER_FULL_ROUND: u32 = 60;
+/// The pause between two rounds over a shard's changed logs.
 pub(crate) const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// Most writes in that much time. Each flushes the device, which producers wait for too.
 pub(crate) const WRITES_PER_PAUSE: u32 = 10;
