@@ -69,8 +69,8 @@ pub struct Config {
     /// How often preferred leaders are elected automatically
     /// (`leader.imbalance.check.interval.seconds`, `auto.leader.rebalance.enable`); `None`: never.
     pub leader_rebalance: Option<Duration>,
-    /// Most elections of one such round; further rounds follow at once (Kafka's
-    /// `maxElectionsPerImbalance`).
+    /// Most partitions that one step of such a round changes (Kafka's `maxElectionsPerImbalance`), or one step after a
+    /// broker has come or gone. Further steps follow at once.
     pub elections_max: usize,
     /// Default number of in-sync replicas that a commit needs (`min.insync.replicas`); at least 1.
     pub min_insync_replicas: u32,

@@ -12,7 +12,7 @@
 //! broker event reaches it as "leaves", "has lost" or "is back".
 //!
 //! The controller knows nothing of the wire protocol, authorization (which happens earlier) or the
-//! storage of its log. An event of one broker costs a scan of all partitions of the cluster.
+//! storage of its log. An event of one broker costs a scan of all partitions of the cluster, in bounded steps (`sweeps`).
 
 use std::convert::Infallible;
 
@@ -23,6 +23,8 @@ use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::machine::{Machine, Observed, Outcome, Token};
 use crate::records::Record;
+use changes::Changes;
+use sweeps::{Cursor, Task};
 
 mod access;
 mod brokers;
@@ -36,7 +38,6 @@ mod features;
 mod isr;
 mod links;
 mod liveness;
-mod loads;
 mod mutant;
 mod names;
 mod past;
@@ -49,6 +50,7 @@ mod report;
 mod reports;
 mod request;
 mod rules;
+mod sweeps;
 mod topics;
 pub(crate) mod wire;
 
@@ -87,7 +89,8 @@ impl Machine for Controller {
         let records = &mut out.records;
         let reply = match request {
             Request::RegisterBroker(registration) => {
-                Reply::Registered(brokers::register(seen, soft, registration, records))
+                let task = Task::Register(from, Box::new(registration));
+                return step(seen, soft, (task, Cursor::default()), out);
             }
             Request::Heartbeat(heartbeat) => {
                 configs::publish_minimum(seen, records);
@@ -111,14 +114,14 @@ impl Machine for Controller {
                 Reply::AlteredReassignments(altered)
             }
             Request::UnregisterBroker { broker } => {
-                Reply::UnregisteredBroker(brokers::unregister(seen, soft, broker, records))
+                return step(seen, soft, (Task::Unregister(from, broker), Cursor::default()), out);
             }
             Request::UpdateFeatures { updates, validate_only } => {
                 Reply::UpdatedFeatures(features::update(seen, updates, validate_only, records))
             }
-            Request::CreateTopics { topics, validate_only, .. } => {
-                Reply::CreatedTopics(topics::create(seen, topics, validate_only, records))
-            }
+            Request::CreateTopics { topics, validate_only, .. } => Reply::CreatedTopics(
+                topics::create(seen, &mut soft.position, topics, validate_only, records),
+            ),
             Request::DeleteTopics { topics } => {
                 Reply::DeletedTopics(topics::delete(seen, topics, records))
             }
@@ -136,7 +139,7 @@ impl Machine for Controller {
                 Reply::AlteredAccess(access::alter(seen, edits, validate_only, records))
             }
             Request::AlterLink { name, change } => {
-                Reply::AlteredLink(links::alter(seen, name, change, records))
+                Reply::AlteredLink(links::alter(seen, &mut soft.position, name, change, records))
             }
             Request::AllocateProducerIds { broker, epoch } => Reply::AllocatedProducerIds(
                 producer_ids::allocate(seen.hard, broker, epoch, records),
@@ -149,6 +152,11 @@ impl Machine for Controller {
         if !out.records.is_empty() {
             soft.plan_rebalance(seen);
         }
+        if matches!(reply, Reply::Heartbeat(_)) && seen.config.session_timeout.is_none() {
+            // A standalone broker is ready only when it leads everything.
+            soft.sweeps.hold(from, reply);
+            return out.replies.extend(soft.sweeps.release());
+        }
         out.reply(from, reply);
     }
 
@@ -159,7 +167,12 @@ impl Machine for Controller {
     }
 
     fn expire(seen: Observed<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {
-        liveness::expire(seen, soft, &mut out.records);
+        // All dead brokers are excluded first, so that none of them inherits from another.
+        if !liveness::expire(seen, soft, &mut out.records)
+            && let Some(sweep) = soft.sweeps.next()
+        {
+            step(seen, soft, sweep, out);
+        }
         if !out.records.is_empty() {
             soft.plan_rebalance(seen);
         }
@@ -171,5 +184,42 @@ impl Machine for Controller {
 
     fn apply(hard: &mut Cluster, at: Offset, record: &Record) {
         hard.apply(at, record);
+    }
+}
+
+/// Takes the next step of a sweep.
+fn step(
+    seen: Observed<'_, Controller>,
+    soft: &mut Soft,
+    (task, from): (Task, Cursor),
+    out: &mut Outcome<Controller>,
+) {
+    let (records, mut changes) = (&mut out.records, Changes::new(seen));
+    let unfenced =
+        |id| seen.hard.broker(id).filter(|it| !it.fenced).expect("else it was cancelled");
+    match task {
+        Task::Fence(id) => _ = liveness::fence(seen, soft, &from, unfenced(id), records),
+        Task::Stop(id) => _ = liveness::stop(seen, soft, &from, unfenced(id), records),
+        Task::Register(token, registration) => {
+            let done = brokers::register(seen, soft, (token, &from), *registration, records);
+            out.replies.extend(done.transpose().map(|it| (token, Reply::Registered(it))));
+        }
+        Task::Unregister(token, id) => {
+            let done = brokers::unregister(seen, soft, (token, &from), id, records);
+            out.replies.extend(done.transpose().map(|it| (token, Reply::UnregisteredBroker(it))));
+        }
+        Task::Welcome(id) => {
+            soft.sweeps.resume_later(task, changes.welcome(&from, id, false));
+            out.replies.extend(soft.sweeps.release());
+        }
+        Task::StepAside(id) => {
+            let rest = soft.reports.step_aside(seen, &from, id, &mut changes);
+            soft.sweeps.resume_later(task, rest);
+        }
+        Task::Rebalance => liveness::rebalance(seen, soft, &from, records),
+    }
+    changes.record(&mut out.records);
+    if !out.records.is_empty() {
+        soft.plan_rebalance(seen);
     }
 }

@@ -595,7 +595,14 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             let bytes = inner.log.record_bytes();
             if bytes - inner.photographed.get() >= inner.options.snapshot_bytes {
                 inner.photographed.set(bytes);
-                match photograph(&*inner.memory, &inner.state, &inner.snapshots).await {
+                match photograph(
+                    (&inner.env, &inner.ended),
+                    &*inner.memory,
+                    &inner.state,
+                    &inner.snapshots,
+                )
+                .await
+                {
                     Ok(()) => {
                         let tell = async { inner.raft.trigger().snapshot().await };
                         let _ = inner.world.within(tell).await;

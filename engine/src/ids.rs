@@ -124,6 +124,19 @@ impl TopicId {
         TopicId(bytes)
     }
 
+    /// This id as a version 8 UUID (RFC 9562) whose last two bytes are a [rotation](TopicId::rotation).
+    #[must_use]
+    pub fn with_rotation(mut self, rotation: u16) -> TopicId {
+        self.0[6] = (self.0[6] & 0x0f) | 0x80;
+        self.0[14..].copy_from_slice(&rotation.to_be_bytes());
+        self
+    }
+
+    /// The number of shards by which brokers rotate this topic's partitions, if a controller has chosen one.
+    pub fn rotation(&self) -> Option<u16> {
+        (self.0[6] >> 4 == 8).then(|| u16::from_be_bytes([self.0[14], self.0[15]]))
+    }
+
     /// The 16 bytes as they stand on the wire.
     pub const fn bytes(&self) -> &[u8; 16] {
         &self.0

@@ -23,7 +23,7 @@ pub enum Part {
     GroupSettings(Arc<str>),
 }
 
-/// A quantity that has a limit.
+/// A quantity that the cluster keeps count of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Measure {
     /// Topics.
@@ -87,6 +87,11 @@ impl Usage {
     /// The use of the whole cluster.
     pub fn of(&self, measure: Measure) -> usize {
         self.sums.get(&measure).copied().unwrap_or(0)
+    }
+
+    /// How many replicas a broker has at most. A partition with many replicas counts a little more than once.
+    pub fn replicas_of(&self, broker: BrokerId) -> usize {
+        self.of(Measure::Load(broker)) / load_of(1)
     }
 
     /// A part has changed its size.

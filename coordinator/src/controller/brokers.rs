@@ -6,19 +6,24 @@ use engine::ids::{BrokerEpoch, BrokerId, Offset};
 use engine::mutants::armed;
 
 use super::changes::Changes;
-use super::{Controller, Loss, Mutant, Refusal, Registered, Registration, Soft, Why, features};
+use super::sweeps::{Cursor, Task};
+use super::{
+    Controller, Loss, Mutant, Refusal, Registered, Registration, Soft, Why, features, liveness,
+};
 use crate::cluster::features::{self as levels, METADATA_VERSION};
 use crate::cluster::{Broker, Cluster, ClusterId, DirectoryId, Incarnation};
-use crate::machine::Observed;
+use crate::machine::{Observed, Token};
 use crate::records::Record;
 
 /// A broker begins an uptime session, fenced; the first one ever also gives the cluster its name.
+/// `None`: a later step replies.
 pub(super) fn register(
     seen: Observed<'_, Controller>,
     soft: &mut Soft,
+    (token, from): (Token, &Cursor),
     registration: Registration,
     records: &mut Vec<Record>,
-) -> Result<Registered, Refusal> {
+) -> Result<Option<Registered>, Refusal> {
     let cluster = seen.hard;
     let id = registration.id;
     check(seen, soft, &registration)?;
@@ -27,6 +32,17 @@ pub(super) fn register(
         Some(known) => loss(seen, known, &registration),
         None => loss_of_unregistered(&registration),
     };
+    let known = cluster.broker(id);
+    let again = known.filter(|known| known.incarnation == registration.incarnation);
+    let mut changes = Changes::new(seen);
+    if again.is_none()
+        && let rest @ Some(_) = changes.return_with(from, id, lost)
+    {
+        changes.record(records);
+        known.into_iter().for_each(|known| liveness::exclude(known, records));
+        soft.sweeps.resume_later(Task::Register(token, Box::new(registration)), rest);
+        return Ok(None);
+    }
     let Registration {
         endpoints, rack, cluster: belongs_to, incarnation, directory, clock, ..
     } = registration;
@@ -37,8 +53,6 @@ pub(super) fn register(
         id
     });
     features::begin(cluster, &ranges, records);
-    let known = cluster.broker(id);
-    let again = known.filter(|known| known.incarnation == incarnation);
     let mut broker = Broker {
         id,
         epoch: BrokerEpoch(cluster.last_broker_epoch().0 + 1),
@@ -57,7 +71,7 @@ pub(super) fn register(
         broker = Broker { epoch, fenced, registered, stopping, ..broker };
         if broker == **again {
             soft.heard(seen, id, epoch, None, clock);
-            return Ok(Registered { cluster: cluster_id, epoch, clock: soft.clock(seen) });
+            return Ok(Some(Registered { cluster: cluster_id, epoch, clock: soft.clock(seen) }));
         }
     }
     let epoch = broker.epoch;
@@ -67,13 +81,12 @@ pub(super) fn register(
             tracing::warn!(broker = %id, "the directory of this broker is an older copy, was unregistered or has a \
                 damaged journal: it is in sync with nothing, and copies from others what it has missed");
         }
-        let mut changes = Changes::new(seen);
-        changes.return_with(id, lost);
         changes.record(records);
+        soft.sweeps.on_replaced(id);
     }
     soft.begun(id);
     soft.heard(seen, id, epoch, None, clock);
-    Ok(Registered { cluster: cluster_id, epoch, clock: soft.clock(seen) })
+    Ok(Some(Registered { cluster: cluster_id, epoch, clock: soft.clock(seen) }))
 }
 
 /// The data that a returning broker has lost, as far as that can be known.
@@ -188,23 +201,29 @@ fn rivalry(known: &Broker, directory: DirectoryId) -> String {
     }
 }
 
-/// Removes a broker from the cluster.
+/// Removes a broker from the cluster. `None`: a later step replies.
 pub(super) fn unregister(
     seen: Observed<'_, Controller>,
     soft: &mut Soft,
+    (token, from): (Token, &Cursor),
     broker: BrokerId,
     records: &mut Vec<Record>,
-) -> Result<(), Refusal> {
+) -> Result<Option<()>, Refusal> {
     let Some(known) = seen.hard.broker(broker) else {
         let message = format!("Broker ID {broker} is not currently registered");
         return Err(Refusal::new(Why::UnknownBroker, message));
     };
     let mut changes = Changes::new(seen);
-    changes.forget(broker);
+    let rest = changes.forget(from, broker);
     changes.record(records);
+    if !soft.sweeps.resume_later(Task::Unregister(token, broker), rest) {
+        liveness::exclude(known, records);
+        return Ok(None);
+    }
     records.push(Record::BrokerUnregistered { broker, epoch: known.epoch });
+    soft.sweeps.on_replaced(broker);
     soft.ended(seen, broker);
-    Ok(())
+    Ok(Some(()))
 }
 
 /// The broker, if `epoch` is its present session.

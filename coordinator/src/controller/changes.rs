@@ -6,10 +6,15 @@ use std::collections::BTreeMap;
 use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 
 use super::change::{Candidates, Election, Target};
+use super::sweeps::Cursor;
 use super::{Controller, Loss, Rules, durability};
+use crate::cluster::usage::Measure;
 use crate::cluster::{Partition, Topic};
 use crate::machine::Observed;
 use crate::records::Record;
+
+/// A step of a sweep looks at so many partitions for each that it may change. A change costs far more than that.
+const LOOKS_PER_CHANGE: usize = 32;
 
 /// Partitions as they will be.
 pub(super) struct Changes<'a> {
@@ -56,32 +61,35 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// Every partition for which `target` has a target is settled, until `most` have changed.
+    /// Takes one step of a [sweep](super::sweeps): settles the partitions that it `concerns`, and for which there is a
+    /// `target`. Returns the cursor for the next step, if one is needed.
+    #[must_use]
     pub fn sweep(
         &mut self,
+        from: &Cursor,
         candidates: &Candidates<'_>,
-        most: usize,
-        target: impl Fn(&Partition, &Rules) -> Option<Target>,
-    ) {
-        self.sweep_topics(candidates, most, |_, _, partition, rules| target(partition, rules));
-    }
-
-    /// The same for a `target` that depends on the topic or the partition's id.
-    pub fn sweep_topics(
-        &mut self,
-        candidates: &Candidates<'_>,
-        most: usize,
+        concerns: impl Fn(&Partition) -> bool,
         target: impl Fn(&Topic, TopicPartition, &Partition, &Rules) -> Option<Target>,
-    ) {
+    ) -> Option<Cursor> {
         let Observed { hard, config, .. } = self.seen;
-        for topic in hard.topics() {
-            let mut rules = None;
-            for (partition, before) in topic.partitions() {
-                if self.count >= most {
-                    return;
+        let most = config.elections_max.max(1);
+        let (mut looks_left, mut tries_left) = (most.saturating_mul(LOOKS_PER_CHANGE), most);
+        for topic in hard.topics_from(&from.topic) {
+            let (first, mut rules) =
+                (if topic.name == from.topic { from.partition } else { 0 }, None);
+            for at in first..topic.partitions.len() {
+                let before = &topic.partitions[at];
+                let is_concerned = concerns(before);
+                if looks_left == 0 || is_concerned && tries_left == 0 {
+                    return Some(Cursor { topic: topic.name.clone(), partition: at });
                 }
+                looks_left -= 1;
+                if !is_concerned {
+                    continue;
+                }
+                tries_left -= 1;
                 let rules = rules.get_or_insert_with(|| Rules::of(topic, hard, config));
-                let id = TopicPartition { topic: topic.id, partition };
+                let id = TopicPartition { topic: topic.id, partition: PartitionIndex(at as i32) };
                 let settled = target(topic, id, before, rules)
                     .and_then(|target| target.settle(before, rules, candidates));
                 if let Some(after) = settled {
@@ -89,74 +97,87 @@ impl<'a> Changes<'a> {
                 }
             }
         }
+        None
     }
 
     /// Removes a broker from every ISR that has other members, and from all leaderships. A broker
     /// that is only stopping keeps the partitions that no other broker can lead.
-    pub fn leave(&mut self, broker: BrokerId, stops: bool) {
+    #[must_use]
+    pub fn leave(&mut self, from: &Cursor, broker: BrokerId, stops: bool) -> Option<Cursor> {
         let mutant = self.seen.config.mutant;
         let except = Some(broker);
         let candidates =
             Candidates { except, except_keeps: stops, ..Candidates::of(self.seen.hard) };
-        self.sweep(&candidates, usize::MAX, |before, rules| {
-            let concerned = before.isr.contains(&broker) || before.leader == except;
-            concerned.then(|| Target {
-                leaves: except,
-                ..Target::of(before, Election::by(rules), mutant)
-            })
-        });
+        let concerns = |it: &Partition| it.isr.contains(&broker) || it.leader == except;
+        self.sweep(from, &candidates, concerns, |_, _, before, rules| {
+            Some(Target { leaves: except, ..Target::of(before, Election::by(rules), mutant) })
+        })
     }
 
     /// A broker begins another session; its last one ended with a loss.
-    pub fn return_with(&mut self, broker: BrokerId, lost: Loss) {
-        let mutant = self.seen.config.mutant;
-        let leaves = Some(broker);
-        let candidates = Candidates { except: leaves, ..Candidates::of(self.seen.hard) };
+    #[must_use]
+    pub fn return_with(&mut self, from: &Cursor, broker: BrokerId, lost: Loss) -> Option<Cursor> {
         let seen = self.seen;
+        if seen.hard.usage().of(Measure::Load(broker)) == 0 {
+            return None;
+        }
+        let leaves = Some(broker);
+        let candidates = Candidates { except: leaves, ..Candidates::of(seen.hard) };
         let usual = seen.hard.broker_overrides(None);
         let has_synced = |topic: &Topic| {
             durability::syncs(seen, broker, durability::flush_messages(&topic.overrides, usual))
         };
-        self.sweep_topics(&candidates, usize::MAX, |topic, _, before, rules| {
-            before.replicas.contains(&broker).then(|| Target {
+        let concerns = |it: &Partition| it.replicas.contains(&broker);
+        self.sweep(from, &candidates, concerns, |topic, _, before, rules| {
+            Some(Target {
                 leaves,
                 lost: match lost {
                     Loss::Unsynced if has_synced(topic) => Loss::Nothing,
                     lost => lost,
                 },
-                ..Target::of(before, Election::by(rules), mutant)
+                ..Target::of(before, Election::by(rules), seen.config.mutant)
             })
-        });
+        })
     }
 
-    /// A broker is about to be unfenced, so leaderless partitions may get a leader.
-    pub fn welcome(&mut self, broker: BrokerId) {
+    /// Elects leaders where there is none, or a stopping one. With a `broker`, only for its partitions; it may be
+    /// about to be `unfenced`.
+    #[must_use]
+    pub fn welcome(
+        &mut self,
+        from: &Cursor,
+        broker: Option<BrokerId>,
+        unfenced: bool,
+    ) -> Option<Cursor> {
         let mutant = self.seen.config.mutant;
         let hard = self.seen.hard;
-        let candidates = Candidates { also: Some(broker), ..Candidates::of(hard) };
+        let candidates = Candidates { also: broker.filter(|_| unfenced), ..Candidates::of(hard) };
         let stops = |leader| hard.broker(leader).is_none_or(|leader| !leader.is_active());
-        self.sweep(&candidates, usize::MAX, |before, rules| {
-            let waits = before.leader.is_none_or(stops) && before.replicas.contains(&broker);
-            waits.then(|| Target::of(before, Election::by(rules), mutant))
-        });
+        let concerns = |it: &Partition| {
+            broker.is_none_or(|one| it.replicas.contains(&one)) && it.leader.is_none_or(stops)
+        };
+        self.sweep(from, &candidates, concerns, |_, _, before, rules| {
+            Some(Target::of(before, Election::by(rules), mutant))
+        })
     }
 
     /// A broker is unregistered. It stays in partitions whose committed records no other replica
     /// has.
-    pub fn forget(&mut self, broker: BrokerId) {
+    #[must_use]
+    pub fn forget(&mut self, from: &Cursor, broker: BrokerId) -> Option<Cursor> {
         let mutant = self.seen.config.mutant;
         let leaves = Some(broker);
         let candidates = Candidates { except: leaves, ..Candidates::of(self.seen.hard) };
-        self.sweep(&candidates, usize::MAX, |before, rules| {
-            let concerned = before.isr.contains(&broker)
-                || before.elr.contains(&broker)
-                || before.leader == leaves;
-            concerned.then(|| Target {
+        let concerns = |it: &Partition| {
+            it.isr.contains(&broker) || it.elr.contains(&broker) || it.leader == leaves
+        };
+        self.sweep(from, &candidates, concerns, |_, _, before, rules| {
+            Some(Target {
                 leaves,
                 forgotten: true,
                 ..Target::of(before, Election::by(rules), mutant)
             })
-        });
+        })
     }
 
     /// The settings of a topic have become `rules`.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use engine::ids::{LeaderEpoch, TopicId, TopicPartition};
 
 use super::changes::Changes;
+use super::placement::Position;
 use super::topics::{self, distinct};
 use super::{
     AlteredMirrors, Controller, MorePartitions, NewTopic, Refusal, Why, check_topic_name,
@@ -117,6 +118,7 @@ pub(super) fn refuse_partitions(cluster: &Cluster, topic: &str) -> Option<Refusa
 
 pub(super) fn alter(
     seen: Observed<'_, Controller>,
+    position: &mut Position,
     name: String,
     change: LinkChange,
     records: &mut Vec<Record>,
@@ -139,7 +141,7 @@ pub(super) fn alter(
             LinkRecord::Deleted(name)
         }
         LinkChange::Mirror(topics) => {
-            return Ok(mirror(seen, (&name, link()?), topics, records));
+            return Ok(mirror(seen, position, (&name, link()?), topics, records));
         }
         LinkChange::Move(transitions) => {
             let link = link()?;
@@ -259,6 +261,7 @@ fn in_first_generation(partition: &Partition) -> Partition {
 
 fn mirror(
     seen: Observed<'_, Controller>,
+    position: &mut Position,
     (name, link): (&str, &Link),
     topics: Vec<SourceTopic>,
     records: &mut Vec<Record>,
@@ -296,7 +299,7 @@ fn mirror(
         results.push((source.name.clone(), Err(refusal)));
     }
     let mut plain = Vec::new();
-    let created = topics::create(seen, new, false, &mut plain);
+    let created = topics::create(seen, position, new, false, &mut plain);
     results.extend(created.into_iter().map(|(name, created)| (name, created.map(drop))));
     results.extend(topics::widen(seen, wider, false, true, &mut plain));
     for record in plain {

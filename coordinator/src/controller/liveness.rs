@@ -5,16 +5,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::ids::{BrokerEpoch, BrokerId, Offset};
-use engine::mutants::armed;
+use engine::mutants::{armed, is_active};
 use engine::time::{Instant, Timestamp};
 
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
 use super::clocks::{Reading, agreed};
+use super::placement::Position;
 use super::report::{DirState, Report};
 use super::reports::Reports;
-use super::{BrokerHeartbeatReply, Controller, Heartbeat, Mutant, Refusal, access, brokers};
-use crate::cluster::{Broker, BrokerChange, Cluster, Incarnation};
+use super::sweeps::{Cursor, Sweeps, Task};
+use super::{
+    BrokerHeartbeatReply, Controller, HealingMutant, Heartbeat, Mutant, Refusal, access, brokers,
+};
+use crate::cluster::{Broker, BrokerChange, Cluster, Incarnation, Partition};
 use crate::config::Config;
 use crate::machine::Observed;
 use crate::records::Record;
@@ -43,6 +47,9 @@ pub struct Soft {
     pub(super) reports: Reports,
     /// Brokers whose process has ended, and that are yet to be fenced.
     dead: BTreeMap<BrokerId, BrokerEpoch>,
+    pub(super) sweeps: Sweeps,
+    /// Where the next new topic begins.
+    pub(super) position: Position,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +75,10 @@ impl Soft {
                 self.heard(seen, broker.id, broker.epoch, None, None);
             }
         }
+        self.position = Position::new(seen.hard, seen.at.random[0]);
+        // The last controller may have ended between two steps.
+        let is_large = seen.hard.partition_count() > seen.config.elections_max;
+        self.sweeps.resume_later(Task::Welcome(None), is_large.then(Cursor::default));
         self.plan_rebalance(seen);
         if !seen.hard.access().tokens.is_empty() {
             self.plan_token_sweep(seen);
@@ -91,7 +102,7 @@ impl Soft {
     /// The next deadline. There is none before the first request: until a broker makes contact, no
     /// broker could take over from another.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let at_once = (!self.dead.is_empty()).then_some(Instant::ZERO);
+        let at_once = (!self.dead.is_empty() || self.sweeps.has(|_| true)).then_some(Instant::ZERO);
         [at_once, self.next_end, self.next_rebalance, self.next_token_sweep]
             .into_iter()
             .flatten()
@@ -219,8 +230,9 @@ pub(super) fn heartbeat(
         }
         let applied =
             reached > broker.registered || armed(seen.config.mutant) == Some(Mutant::UnfencedEarly);
+        let applied = applied && !soft.sweeps.has(|task| task.replaces(id));
         if applied {
-            unfence(seen, broker, records);
+            unfence(seen, soft, broker, records);
         }
         return Ok(BrokerHeartbeatReply {
             fenced: !applied,
@@ -230,7 +242,7 @@ pub(super) fn heartbeat(
         });
     }
     if !want_shutdown && broker.stopping.is_none() {
-        soft.reports.decide(seen, id, records);
+        soft.reports.decide(seen, &mut soft.sweeps, id, records);
         if soft.reports.take_recovery() && seen.config.leader_rebalance.is_some() {
             soft.next_rebalance = Some(seen.at.now);
         }
@@ -242,47 +254,82 @@ pub(super) fn heartbeat(
         });
     }
     let ready = match broker.stopping {
-        None => !begin_stop(seen, broker, records),
+        None => !stop(seen, soft, &Cursor::default(), broker, records),
+        Some(_) if soft.sweeps.has(|task| task.removes(id)) => false,
         // All other brokers know the new leaders.
         Some(since) => soft.lowest_reached(seen.hard).is_none_or(|lowest| lowest > since),
     };
-    if ready {
-        fence(seen, broker, records);
+    if ready && fence(seen, soft, &Cursor::default(), broker, records) {
         return Ok(go);
     }
     Ok(BrokerHeartbeatReply { fenced: false, stopping: true, should_shut_down: false, clock })
 }
 
-/// Moves leaderships away from a stopping broker. Returns whether there were any; if not, no record
-/// is written.
-fn begin_stop(seen: Observed<'_, Controller>, broker: &Broker, records: &mut Vec<Record>) -> bool {
+/// Moves leaderships away from a stopping broker. Returns whether there were any, or may be in a later step; if not, no
+/// record is written.
+pub(super) fn stop(
+    seen: Observed<'_, Controller>,
+    soft: &mut Soft,
+    from: &Cursor,
+    broker: &Broker,
+    records: &mut Vec<Record>,
+) -> bool {
     let mut changes = Changes::new(seen);
-    changes.leave(broker.id, true);
+    let rest = changes.leave(from, broker.id, true);
     let moved = changes.iter().any(|(id, after)| {
         let before =
             seen.hard.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
         before.is_some_and(|before| before.leader == Some(broker.id))
             && after.leader != Some(broker.id)
     });
-    if moved {
+    let is_finished = soft.sweeps.resume_later(Task::Stop(broker.id), rest);
+    let waits = moved || !is_finished || broker.stopping.is_some();
+    if waits {
         changes.record(records);
+        // Each step renews the offset that the other brokers must reach.
         records.push(changed(broker, BrokerChange::Stopping));
     }
-    moved
+    waits
 }
 
-fn fence(seen: Observed<'_, Controller>, broker: &Broker, records: &mut Vec<Record>) {
+/// Takes one step towards fencing a broker, and returns whether it was the last.
+pub(super) fn fence(
+    seen: Observed<'_, Controller>,
+    soft: &mut Soft,
+    from: &Cursor,
+    broker: &Broker,
+    records: &mut Vec<Record>,
+) -> bool {
+    soft.sweeps.cancel(|task| task.removes(broker.id));
     let mut changes = Changes::new(seen);
-    changes.leave(broker.id, false);
+    let rest = changes.leave(from, broker.id, false);
     changes.record(records);
-    records.push(changed(broker, BrokerChange::Fenced));
+    let is_finished = soft.sweeps.resume_later(Task::Fence(broker.id), rest);
+    match is_finished {
+        true => records.push(changed(broker, BrokerChange::Fenced)),
+        false => exclude(broker, records),
+    }
+    is_finished
 }
 
-fn unfence(seen: Observed<'_, Controller>, broker: &Broker, records: &mut Vec<Record>) {
+/// Keeps a broker from joining an ISR and from being elected, until the last step of a sweep.
+pub(super) fn exclude(broker: &Broker, records: &mut Vec<Record>) {
+    if broker.is_active() && !is_active(HealingMutant::LeavingBrokerRejoins) {
+        records.push(changed(broker, BrokerChange::Stopping));
+    }
+}
+
+fn unfence(
+    seen: Observed<'_, Controller>,
+    soft: &mut Soft,
+    broker: &Broker,
+    records: &mut Vec<Record>,
+) {
     records.push(changed(broker, BrokerChange::Unfenced));
     let mut changes = Changes::new(seen);
-    changes.welcome(broker.id);
+    let rest = changes.welcome(&Cursor::default(), Some(broker.id), true);
     changes.record(records);
+    soft.sweeps.resume_later(Task::Welcome(Some(broker.id)), rest);
 }
 
 fn changed(broker: &Broker, change: BrokerChange) -> Record {
@@ -290,34 +337,42 @@ fn changed(broker: &Broker, change: BrokerChange) -> Record {
 }
 
 /// Handles timed events. Ends sessions, one at a time so that each fencing sees the previous one,
-/// removes expired tokens, and elects preferred leaders.
-pub(super) fn expire(seen: Observed<'_, Controller>, soft: &mut Soft, records: &mut Vec<Record>) {
+/// removes expired tokens, and elects preferred leaders. Returns whether one of these was due.
+pub(super) fn expire(
+    seen: Observed<'_, Controller>,
+    soft: &mut Soft,
+    records: &mut Vec<Record>,
+) -> bool {
     soft.begin(seen);
     let now = seen.at.now;
     if let Some((id, epoch)) = soft.dead.pop_first() {
         if let Some(broker) = seen.hard.broker(id).filter(|it| it.epoch == epoch && !it.fenced) {
             tracing::info!(broker = %id, %epoch, "fencing a broker whose process has ended");
             soft.ended(seen, id);
-            fence(seen, broker, records);
+            fence(seen, soft, &Cursor::default(), broker, records);
         }
-        return;
+        return true;
     }
     if let (Some(timeout), Some(end)) = (seen.config.session_timeout, soft.next_end)
         && now >= end
     {
         end_session(seen, soft, timeout, now.since(end), records);
-        return;
+        return true;
     }
+    let mut was_due = false;
     if soft.next_token_sweep.take_if(|due| now >= *due).is_some()
         && !seen.hard.access().tokens.is_empty()
     {
         access::sweep(seen, records);
         soft.plan_token_sweep(seen);
+        was_due = true;
     }
-    if soft.next_rebalance.is_some_and(|due| now >= due) {
-        let all = rebalance(seen, &soft.reports, records);
-        soft.next_rebalance = (!all).then_some(now);
+    if soft.next_rebalance.take_if(|due| now >= *due).is_some() {
+        soft.sweeps.cancel(|task| matches!(task, Task::Rebalance));
+        rebalance(seen, soft, &Cursor::default(), records);
+        was_due = true;
     }
+    was_due
 }
 
 /// Ends the session that expired first. `late`: how overdue this check is.
@@ -340,23 +395,25 @@ fn end_session(
     let broker = seen.hard.broker(id).filter(|broker| broker.epoch == epoch && !broker.fenced);
     if let Some(broker) = broker {
         tracing::info!(broker = %id, %epoch, "fencing a broker that was silent for too long");
-        fence(seen, broker, records);
+        fence(seen, soft, &Cursor::default(), broker, records);
     }
 }
 
-/// Elects the preferred leaders whose directories are healthy. Returns whether it finished.
-fn rebalance(seen: Observed<'_, Controller>, reports: &Reports, records: &mut Vec<Record>) -> bool {
-    let (most, mutant) = (seen.config.elections_max.max(1), seen.config.mutant);
+/// Takes one step of electing the preferred leaders whose directories are healthy.
+pub(super) fn rebalance(
+    seen: Observed<'_, Controller>,
+    soft: &mut Soft,
+    from: &Cursor,
+    records: &mut Vec<Record>,
+) {
     let mut changes = Changes::new(seen);
-    changes.sweep_topics(&Candidates::of(seen.hard), most, |_, id, before, _| {
+    let concerns = |it: &Partition| it.leader.is_some() && !it.has_preferred_leader();
+    let rest = changes.sweep(from, &Candidates::of(seen.hard), concerns, |_, id, before, _| {
         let is_healthy =
-            |one: &BrokerId| reports.state_of(seen.hard, *one, id) == DirState::Healthy;
-        let other = before.leader.is_some()
-            && !before.has_preferred_leader()
-            && before.replicas.first().is_some_and(is_healthy);
-        other.then(|| Target::of(before, Election::Preferred, mutant))
+            |one: &BrokerId| soft.reports.state_of(seen.hard, *one, id) == DirState::Healthy;
+        let target = || Target::of(before, Election::Preferred, seen.config.mutant);
+        before.replicas.first().is_some_and(is_healthy).then(target)
     });
-    let all = changes.count() < most;
     changes.record(records);
-    all
+    soft.sweeps.resume_later(Task::Rebalance, rest);
 }

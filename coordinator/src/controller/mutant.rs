@@ -99,4 +99,6 @@ pub enum HealingMutant {
     LogsNotCompared,
     /// A replica with a damaged range is given up, and rebuilt from the leader.
     RebuildsWhole,
+    /// A broker that is fenced or registers in several steps stays active until the last one.
+    LeavingBrokerRejoins,
 }

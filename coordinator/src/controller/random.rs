@@ -2,7 +2,7 @@
 
 use engine::env::sim::random::mix;
 
-/// Not for secrets: ids and starting points only.
+/// Not for secrets: ids only.
 pub(super) struct Random {
     words: [u64; 2],
 }
@@ -19,10 +19,5 @@ impl Random {
         let z = mix(self.words[0] ^ self.words[1].rotate_left(32));
         self.words[1] = self.words[1].wrapping_mul(0xd129_0d3b_3f4c_5f1d).wrapping_add(z | 1);
         z
-    }
-
-    /// One of `0..end`; `end` is not zero.
-    pub(super) fn below(&mut self, end: usize) -> usize {
-        (self.word() % end as u64) as usize
     }
 }

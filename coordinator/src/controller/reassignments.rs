@@ -8,7 +8,6 @@ use engine::mutants::armed;
 
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
-use super::loads::Loads;
 use super::topics::check_assignment;
 use super::{Controller, Mutant, Reassignment, Refusal, Rules, Why};
 use crate::cluster::Partition;
@@ -25,11 +24,11 @@ pub(super) fn alter(
     keep_factor: bool,
     records: &mut Vec<Record>,
 ) -> Vec<(String, PartitionIndex, Result<(), Refusal>)> {
-    let (mut changes, mut loads) = (Changes::new(seen), Loads::new(seen));
+    let mut changes = Changes::new(seen);
     let altered = wanted
         .into_iter()
         .map(|wanted| {
-            let altered = alter_one(&mut changes, &mut loads, seen, &wanted, keep_factor);
+            let altered = alter_one(&mut changes, seen, &wanted, keep_factor);
             (wanted.topic, wanted.partition, altered)
         })
         .collect();
@@ -39,7 +38,6 @@ pub(super) fn alter(
 
 fn alter_one(
     changes: &mut Changes<'_>,
-    loads: &mut Loads<'_>,
     seen: Observed<'_, Controller>,
     wanted: &Reassignment,
     keep_factor: bool,
@@ -95,7 +93,6 @@ fn alter_one(
             );
             return Err(Refusal::new(Why::AssignmentInvalid, message));
         }
-        loads.take(std::iter::once((&*before.replicas, &*after.replicas)))?;
         changes.put(id, after);
     }
     Ok(())

@@ -16,6 +16,7 @@ use engine::time::Instant;
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
 use super::report::{DirState, LogEnd, LogReport, Report};
+use super::sweeps::{Cursor, Sweeps, Task};
 use super::{Controller, HealingMutant, Rules};
 use crate::cluster::{Cluster, Partition};
 use crate::machine::Observed;
@@ -87,12 +88,17 @@ impl Reports {
     pub fn decide(
         &mut self,
         seen: Observed<'_, Controller>,
+        sweeps: &mut Sweeps,
         broker: BrokerId,
         records: &mut Vec<Record>,
     ) {
         let mut changes = Changes::new(seen);
-        if self.is_scan_due(broker, seen.at.now) && !is_active(HealingMutant::StalledLeaderStays) {
-            self.step_aside(seen, broker, &mut changes);
+        if !sweeps.has(|task| matches!(task, Task::StepAside(one) if *one == broker))
+            && self.is_scan_due(broker, seen.at.now)
+            && !is_active(HealingMutant::StalledLeaderStays)
+        {
+            let rest = self.step_aside(seen, &Cursor::default(), broker, &mut changes);
+            sweeps.resume_later(Task::StepAside(broker), rest);
         }
         self.compare_logs(seen, broker, &mut changes);
         changes.record(records);
@@ -110,14 +116,16 @@ impl Reports {
         is_due
     }
 
-    fn step_aside(
+    /// One step of moving the partitions of a broker's sick directories.
+    pub fn step_aside(
         &self,
         seen: Observed<'_, Controller>,
+        from: &Cursor,
         broker: BrokerId,
         changes: &mut Changes<'_>,
-    ) {
+    ) -> Option<Cursor> {
         let (cluster, mutant) = (seen.hard, seen.config.mutant);
-        let Some(own) = self.of(cluster, broker) else { return };
+        let own = self.of(cluster, broker)?;
         let successor = |id: TopicPartition, before: &Partition| {
             let able = before.isr.iter().filter(|other| **other != broker).filter_map(|&other| {
                 let heard = self.of(cluster, other)?;
@@ -128,10 +136,8 @@ impl Reports {
             });
             able.min_by_key(|(state, _)| *state).map(|(_, other)| other)
         };
-        changes.sweep_topics(&Candidates::of(cluster), usize::MAX, |_, id, before, _| {
-            if !before.isr.contains(&broker) {
-                return None;
-            }
+        let concerns = |it: &Partition| it.isr.contains(&broker);
+        let rest = changes.sweep(from, &Candidates::of(cluster), concerns, |_, id, before, _| {
             let (state, leads) = (own.report.state_of(id), before.leader == Some(broker));
             // A full replica is as complete as before, and leaves the ISR only if it falls behind.
             let leaves = (state == DirState::Stalled).then_some(broker);
@@ -146,6 +152,7 @@ impl Reports {
             tracing::warn!(%broker, partitions = changes.count(),
                 "a log directory of this broker is stalled or full: other replicas take over");
         }
+        rest
     }
 
     fn compare_logs(
@@ -156,6 +163,10 @@ impl Reports {
     ) {
         let cluster = seen.hard;
         for &id in self.of(cluster, broker).iter().flat_map(|own| own.report.logs.keys()) {
+            // The next heartbeat names the others again.
+            if changes.count() >= seen.config.request_partitions_max {
+                return;
+            }
             let Some(topic) = cluster.topic_by_id(id.topic) else { continue };
             let Some(before) = changes.partition(id).filter(|it| it.leader.is_none()) else {
                 continue;
@@ -191,10 +202,13 @@ fn choose<'r>(
     if let Some((proven, _)) = eligible().filter(|(_, it)| it.is_proven).find_map(with_log) {
         return Some(proven);
     }
+    // A replica without a log cannot lead, and its election would exclude one that is yet to return.
+    let has_log = eligible().any(|(_, it)| it.log.is_some());
+    let is_any_absent = replicas.iter().any(|one| is_eligible(one) && report_of(*one).is_none());
     // One fault cannot shorten two logs.
     let is_enough = reported.len() == replicas.len()
         || eligible().filter_map(with_log).count() >= 2
-        || eligible().any(|(_, it)| it.is_overdue);
+        || eligible().any(|(_, it)| it.is_overdue) && (has_log || !is_any_absent);
     if !is_enough {
         return None;
     }
@@ -262,5 +276,12 @@ mod tests {
         assert_eq!(chosen(&[2], [None, Some(log), None], |it| it.is_proven = true), Some(2));
         assert_eq!(chosen(&[2], [None, Some(log), None], |it| it.is_overdue = true), Some(2));
         assert_eq!(chosen(&[2], [None, None, Some(log)], |it| it.is_overdue = true), None);
+    }
+
+    #[test]
+    fn a_replica_without_a_log_waits_for_the_other_eligible_ones() {
+        let lost = |it: &mut LogReport| (it.log, it.is_overdue) = (None, true);
+        assert_eq!(chosen(&[2], [Some(&[]), None, None], lost), None);
+        assert_eq!(chosen(&[2], [Some(&[]), Some(&[]), None], lost), Some(1));
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use engine::ids::{BrokerId, PartitionIndex, TopicId};
 
-use super::loads::{INTERNAL_BYTES, Loads};
+use super::placement::Position;
 use super::random::Random;
 use super::{
     Controller, CreatedTopic, Deletion, MorePartitions, NewTopic, Refusal, Rules, TopicRef, Why,
@@ -27,7 +27,6 @@ struct Taking<'a> {
     /// Partitions that were placed, even if their topic was refused afterwards. Placing is the work.
     tried: usize,
     settings: configs::SettingsRoom,
-    loads: Loads<'a>,
     /// Unified names (see [`unify`]) of topics that this request creates.
     unified: BTreeMap<String, String>,
     /// Whether the topic at hand is an internal one. It is made even if others have filled the cluster.
@@ -43,7 +42,6 @@ impl<'a> Taking<'a> {
             partitions: 0,
             tried: 0,
             settings,
-            loads: Loads::new(seen),
             unified: BTreeMap::new(),
             is_internal: false,
         }
@@ -72,12 +70,9 @@ impl<'a> Taking<'a> {
         }
     }
 
-    fn take(&mut self, topics: usize, placed: &[Partition]) -> Result<(), Refusal> {
-        let placed_anew = placed.iter().map(|partition| (&[][..], &*partition.replicas));
-        self.loads.take_beyond(placed_anew, if self.is_internal { INTERNAL_BYTES } else { 0 })?;
+    fn take(&mut self, topics: usize, placed: &[Partition]) {
         self.topics += topics;
         self.partitions += placed.len();
-        Ok(())
     }
 }
 
@@ -104,19 +99,21 @@ fn duplicate_name() -> Refusal {
 
 pub(super) fn create(
     seen: Observed<'_, Controller>,
+    position: &mut Position,
     topics: Vec<NewTopic>,
     validate_only: bool,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<CreatedTopic, Refusal>)> {
     let mut random = Random::new(seen.at.random);
-    let mut taking = Taking::new(seen);
+    let (mut taking, mut unused) = (Taking::new(seen), *position);
+    let position = if validate_only { &mut unused } else { position };
     distinct(topics, |topic| &topic.name)
         .map(|(topic, duplicate)| {
             let name = topic.name.clone();
             if duplicate {
                 return (name, Err(duplicate_name()));
             }
-            let created = create_one(&mut taking, topic, &mut random).map(|topic| {
+            let created = create_one(&mut taking, topic, position, &mut random).map(|topic| {
                 if !validate_only {
                     records.push(Record::TopicCreated(topic.clone()));
                 }
@@ -130,6 +127,7 @@ pub(super) fn create(
 fn create_one(
     taking: &mut Taking<'_>,
     new: NewTopic,
+    position: &mut Position,
     random: &mut Random,
 ) -> Result<Arc<Topic>, Refusal> {
     let seen = taking.seen;
@@ -158,12 +156,13 @@ fn create_one(
     }
     taking.settings.check(new.overrides.iter().filter_map(|(_, value)| value.as_ref()))?;
     let overrides = configs::of_new_topic(seen, &new.overrides)?;
-    let mut placed = place_new(taking, &new, random)?;
+    let mut placed = place_new(taking, &new, *position)?;
     if !taking.is_internal {
         taking.settings.take("", &Overrides::new(), &overrides)?;
     }
-    taking.take(1, &placed)?;
-    let id = new_topic_id(seen.hard, random);
+    taking.take(1, &placed);
+    let id = new_topic_id(seen.hard, position.rotation(), random);
+    position.advance(seen.hard, placed.len());
     if let Some(unified) = unified {
         taking.unified.insert(unified, new.name.clone());
     }
@@ -174,9 +173,9 @@ fn create_one(
 }
 
 /// An id that no topic has or had in this cluster's memory.
-fn new_topic_id(cluster: &Cluster, random: &mut Random) -> TopicId {
+fn new_topic_id(cluster: &Cluster, rotation: u16, random: &mut Random) -> TopicId {
     loop {
-        let id = TopicId::random(random.word(), random.word());
+        let id = TopicId::random(random.word(), random.word()).with_rotation(rotation);
         if cluster.topic_by_id(id).is_none() && cluster.deleted_topic(id).is_none() {
             return id;
         }
@@ -187,7 +186,7 @@ fn new_topic_id(cluster: &Cluster, random: &mut Random) -> TopicId {
 fn place_new(
     taking: &mut Taking<'_>,
     new: &NewTopic,
-    random: &mut Random,
+    position: Position,
 ) -> Result<Vec<Partition>, Refusal> {
     let seen = taking.seen;
     if !new.assignments.is_empty() {
@@ -212,7 +211,7 @@ fn place_new(
     };
     let partitions = usize::try_from(partitions).expect("defaults are at least 1");
     taking.check(1, partitions)?;
-    placement::place(seen.hard, partitions, replication_factor, random)
+    placement::place(seen.hard, partitions, replication_factor, position)
 }
 
 fn place_as_asked(taking: &mut Taking<'_>, new: &NewTopic) -> Result<Vec<Partition>, Refusal> {
@@ -305,7 +304,6 @@ pub(super) fn widen(
     for_link: bool,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
-    let mut random = Random::new(seen.at.random);
     let mut taking = Taking::new(seen);
     distinct(topics, |topic| &topic.name)
         .map(|(topic, duplicate)| {
@@ -317,7 +315,7 @@ pub(super) fn widen(
             {
                 return (name, Err(refusal));
             }
-            let widened = widen_one(&mut taking, &topic, &mut random).map(|record| {
+            let widened = widen_one(&mut taking, &topic).map(|record| {
                 if !validate_only {
                     records.push(record);
                 }
@@ -327,11 +325,7 @@ pub(super) fn widen(
         .collect()
 }
 
-fn widen_one(
-    taking: &mut Taking<'_>,
-    wanted: &MorePartitions,
-    random: &mut Random,
-) -> Result<Record, Refusal> {
+fn widen_one(taking: &mut Taking<'_>, wanted: &MorePartitions) -> Result<Record, Refusal> {
     let cluster = taking.seen.hard;
     let topic = cluster.topic(&wanted.name).ok_or_else(unknown_topic)?;
     if is_internal(&topic.name) {
@@ -377,10 +371,10 @@ fn widen_one(
             .collect::<Result<_, Refusal>>()?,
         None => {
             let width = i16::try_from(width).expect("a replication factor is an int16");
-            placement::place(cluster, additional, width, random)?
+            placement::place(cluster, additional, width, Position::behind(cluster, topic))?
         }
     };
-    taking.take(0, &placed)?;
+    taking.take(0, &placed);
     let config = taking.seen.config;
     placement::add_eligible(&mut placed, &Rules::of(topic, cluster, config), config.mutant);
     Ok(Record::PartitionsAdded { topic: topic.id, first: index_of(present), partitions: placed })

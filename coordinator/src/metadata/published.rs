@@ -121,6 +121,11 @@ impl Memory for Published {
         Box::new(move || snapshot::encode(&cluster, end))
     }
 
+    fn sendable_snapshot(&self) -> Option<Box<dyn FnOnce() -> Vec<u8> + Send>> {
+        let (cluster, end) = self.committed();
+        Some(Box::new(move || snapshot::encode(&cluster, end)))
+    }
+
     fn restore(&self, bytes: &[u8], end: Offset) -> Result<(), String> {
         let (cluster, at) = snapshot::decode(bytes).map_err(|error| self.cannot_read(error))?;
         if at != end {

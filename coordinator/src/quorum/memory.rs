@@ -27,6 +27,11 @@ pub trait Memory: 'static {
     /// Captures the current state, to be serialized later and elsewhere.
     fn snapshot(&self) -> LazySnapshot;
 
+    /// The same if another thread can serialize it. A large state would stall the shard.
+    fn sendable_snapshot(&self) -> Option<Box<dyn FnOnce() -> Vec<u8> + Send>> {
+        None
+    }
+
     /// Replaces the state with the snapshot `bytes`, which covers every entry below `end`.
     fn restore(&self, bytes: &[u8], end: Offset) -> Result<(), String>;
 }
@@ -183,12 +188,19 @@ type RaftSnapshot = openraft::type_config::alias::SnapshotOf<Types, Rc<[u8]>>;
 /// Takes a snapshot and writes it. This is not left to openraft, because a full device must not
 /// stop the quorum: the log holds everything.
 pub(super) async fn photograph<E: Env, S: Memory>(
+    (env, ended): (&E, &Watch),
     memory: &S,
     state: &State,
     snapshots: &Snapshots<E>,
 ) -> io::Result<()> {
-    let (meta, snapshot) = (state.meta(), memory.snapshot());
-    let body: Rc<[u8]> = snapshot().into();
+    let meta = state.meta();
+    let body: Rc<[u8]> = match memory.sendable_snapshot() {
+        Some(snapshot) => env.apart(snapshot).await.into(),
+        None => memory.snapshot()().into(),
+    };
+    if ended.is_closed() || state.restored.get() > end_of(&meta) {
+        return Err(io::Error::other("the quorum has ended, or the leader has sent a newer one"));
+    }
     snapshots.save(&meta, &body).await?;
     tracing::info!(end = end_of(&meta), "took a snapshot of the metadata");
     *state.taken.borrow_mut() = Some(Snapshot { meta, body });

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use alone::*;
 use coordinator::cluster::{ClusterId, broker_settings};
-use coordinator::config::{BATCH_BYTES_MAX, Config};
+use coordinator::config::Config;
 use coordinator::controller::{
     Assignment, Change, ConfigChange, Edit, MorePartitions, NewTopic, Reassignment, Refusal, Reply,
     Request, Rules, TopicRef, Why,
@@ -211,33 +211,6 @@ fn partitions_that_were_placed_in_vain_count_for_their_request() {
     c.config.request_partitions_max = 6;
     let made = c.create(vec![topic("too-wide", 6, 2), topic("next", 1, 1)]);
     assert_eq!(made[1].1.as_ref().map_err(|refusal| refusal.why).err(), Some(Why::LimitReached));
-}
-
-#[test]
-fn a_broker_with_as_many_replicas_as_it_may_have_can_register_again() {
-    let mut c = Alone::with_brokers(3);
-    c.config.request_partitions_max = 100_000;
-    // Each topic has a record of its own, so small topics cost most.
-    let made = c.create((0..100_000).map(|n| topic(&format!("t{n}"), 1, 3)).collect());
-    let made = made.iter().filter(|(_, made)| made.is_ok()).count();
-    assert_eq!(made, 95_906);
-    assert_eq!(c.widen(more("t0", 2)), Some(Why::LimitReached));
-    c.join(registration(4));
-    let wider = |topic: &str| Reassignment {
-        topic: topic.into(),
-        partition: PartitionIndex(0),
-        replicas: Some(brokers(&[1, 2, 3, 4])),
-    };
-    let partitions = (0..10_000).map(|n| wider(&format!("t{n}"))).collect();
-    let altered = c.ask(Request::AlterReassignments { partitions, keep_factor: false });
-    assert!(
-        matches!(altered, Reply::AlteredReassignments(all) if all[9].2.is_ok()),
-        "it can be drained"
-    );
-    let before = c.log.len();
-    c.register(registration(1)).unwrap();
-    let bytes: usize = c.log[before..].iter().map(Vec::len).sum();
-    assert!(c.log.len() - before > made && bytes <= BATCH_BYTES_MAX as usize, "{bytes} bytes");
 }
 
 #[test]

@@ -23,5 +23,6 @@ mod runtime;
 mod share_cases;
 mod share_groups;
 mod simulation;
+mod sweeps;
 mod transaction_cases;
 mod transactions;

@@ -116,6 +116,20 @@ impl Alone {
         self.remember(&out.records);
     }
 
+    /// One decision: on a request with its token, or on what is due.
+    pub fn turn(&mut self, request: Option<(Token, Request)>) -> Outcome<Controller> {
+        let (mut out, at) = (Outcome::default(), moment(&self.random, self.now));
+        let seen = Observed { hard: &self.cluster, config: &self.config, at };
+        match request {
+            Some((from, request)) => {
+                Controller::decide(seen, &mut self.soft, from, request, &mut out)
+            }
+            None => Controller::expire(seen, &mut self.soft, &mut out),
+        }
+        self.remember(&out.records);
+        out
+    }
+
     fn remember(&mut self, records: &[Record]) {
         for record in records {
             let value = record.encode();
@@ -137,6 +151,9 @@ impl Alone {
         Controller::decide(seen, &mut self.soft, Token(9), request, &mut out);
         self.remember(&out.records);
         let mut replies = out.replies;
+        while replies.is_empty() {
+            replies = self.turn(None).replies;
+        }
         assert_eq!(replies.len(), 1, "one request, one reply");
         let (to, reply) = replies.pop().unwrap();
         assert_eq!(to, Token(9));
