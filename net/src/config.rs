@@ -27,6 +27,7 @@ mod bootstrap;
 pub mod cluster;
 pub mod connections;
 pub mod dynamic;
+mod fetch;
 pub mod healing;
 mod images;
 pub mod internal;

@@ -6,14 +6,22 @@
 //! request always waits at the leader. The follower sends another as soon as it has a change, and
 //! the leader keeps a few for the next batches. Responses come in request order. After a lost
 //! connection the follower sends its full state in a new session.
+//!
+//! A link with a long round trip needs many bytes in flight. So while responses are large, all requests but one are
+//! under way, and a partition may take more of each ([`Fetcher::on_transfer`]).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::time::Instant;
 
 use crate::config::ReplicationConfig;
 use crate::messages::{AnswerPart, FetchAsk, FetchPart};
+
+/// A partition may take `replica.fetch.max.bytes` of a response for each such part of the round trip. With the
+/// defaults that is up to 750 MiB/s.
+const ROUND_TRIP_UNIT: Duration = Duration::from_millis(4);
 
 /// The stream to one leader.
 #[derive(Debug, Clone)]
@@ -33,6 +41,10 @@ pub struct Fetcher {
     pause_until: Option<Instant>,
     /// Connections lost in a row without a response.
     failures: u32,
+    /// The shortest time from a request to its response on this connection.
+    round_trip: Option<Duration>,
+    /// The last response was large, so the leader probably has more.
+    is_behind: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -82,6 +94,8 @@ impl Fetcher {
             in_flight: VecDeque::new(),
             pause_until: None,
             failures: 0,
+            round_trip: None,
+            is_behind: false,
         }
     }
 
@@ -175,7 +189,7 @@ impl Fetcher {
             self.eager.insert(id);
         }
         let news = !self.eager.is_empty() || !self.forgotten.is_empty();
-        let heartbeat = self.in_flight.is_empty() && !self.parts.is_empty() && self.next_seq > 0;
+        let heartbeat = self.lacks_requests() && !self.parts.is_empty() && self.next_seq > 0;
         if self.in_flight.len() >= self.config.in_flight_max || !(news || heartbeat) {
             return None;
         }
@@ -195,14 +209,35 @@ impl Fetcher {
             parts: parts.collect(),
             forgotten: std::mem::take(&mut self.forgotten).into_iter().collect(),
             bytes_max: self.config.fetch_bytes_max,
-            partition_bytes_max: self.config.partition_bytes_max,
+            partition_bytes_max: self.partition_bytes_max(),
             wait_max: self.config.fetch_wait_max,
         })
     }
 
+    /// Notes that a response of so many `bytes` has come, so long after its request.
+    pub fn on_transfer(&mut self, bytes: usize, took: Duration) {
+        self.round_trip = Some(self.round_trip.map_or(took, |known| known.min(took)));
+        self.is_behind =
+            bytes > self.config.partition_bytes_max.min(self.config.fetch_bytes_max) / 2;
+    }
+
+    /// Whether a request is due although it has nothing to say. One always stays free for a promise.
+    fn lacks_requests(&self) -> bool {
+        self.in_flight.len() < if self.is_behind { self.config.in_flight_max - 1 } else { 1 }
+    }
+
+    fn partition_bytes_max(&self) -> usize {
+        let ReplicationConfig { partition_bytes_max, fetch_bytes_max, .. } = self.config;
+        let units = self.round_trip.unwrap_or_default().div_duration_f64(ROUND_TRIP_UNIT);
+        partition_bytes_max
+            .saturating_mul(units as usize)
+            .min(fetch_bytes_max)
+            .max(partition_bytes_max)
+    }
+
     /// Whether a request is in flight, and no further one is due at any time before the next event.
     pub fn is_idle(&self) -> bool {
-        !self.in_flight.is_empty()
+        !self.lacks_requests()
             && self.eager.is_empty()
             && self.forgotten.is_empty()
             && self.resting.is_empty()
@@ -247,6 +282,7 @@ impl Fetcher {
     /// session.
     pub fn on_lost(&mut self, now: Instant) {
         self.failures += 1;
+        (self.round_trip, self.is_behind) = (None, false);
         self.session += 1;
         self.next_seq = 0;
         self.in_flight.clear();

@@ -519,7 +519,7 @@ impl<E: Env> Partition<E> {
     }
 
     /// The proposal to send to the controller, if any. Call this when [`Notices`] name this
-    /// partition, and once per tick (about 100 ms) to catch lagging replicas. Pass every proposal's
+    /// partition, and once per tick (about 100 ms) while it is [timed](Notices::take_timed). Pass every proposal's
     /// result to [`Partition::on_isr_answer`].
     pub fn ask(&self, now: Instant) -> Option<AlterIsr> {
         self.0.replica.borrow_mut().leader_mut()?.ask(now)

@@ -212,6 +212,11 @@ impl Stream {
         }
     }
 
+    /// How many partitions it has.
+    pub fn partitions(&self) -> usize {
+        self.cursors.len()
+    }
+
     /// Any partition may have news.
     pub fn stir_all(&mut self) {
         let ids: Vec<TopicPartition> = self.cursors.keys().copied().collect();

@@ -118,8 +118,8 @@ const MEANINGLESS: &str = "
     remote.log.reader.threads remote.log.storage.manager.class.name
     remote.log.storage.manager.class.path remote.log.storage.manager.impl.prefix
     remote.log.storage.system.enable replica.alter.log.dirs.io.max.bytes.per.second
-    replica.fetch.backoff.ms replica.fetch.max.bytes
-    replica.fetch.min.bytes replica.fetch.response.max.bytes replica.fetch.wait.max.ms
+    replica.fetch.backoff.ms
+    replica.fetch.min.bytes replica.fetch.wait.max.ms
     replica.high.watermark.checkpoint.interval.ms
     replica.socket.receive.buffer.bytes replica.socket.timeout.ms replication.quota.window.num
     replication.quota.window.size.seconds request.timeout.ms sasl.kerberos.kinit.cmd

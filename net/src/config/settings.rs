@@ -157,6 +157,8 @@ pub static SETTINGS: &[Setting] = &[
         "How long a replica may be behind before it leaves the in-sync set.",
         Apply::Number(|config, n| config.replication.lag_max = Duration::from_millis(n as u64)),
     ),
+    super::fetch::PARTITION_BYTES,
+    super::fetch::RESPONSE_BYTES,
     row(
         "controller.quorum.election.timeout.ms",
         Values::Number(50, I32_MAX),
@@ -546,7 +548,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1024, I32_MAX),
         "104857600",
         "bytes",
-        "Longest request that is read; the sender of a longer one is disconnected.",
+        "Longest request; a longer one ends its connection. If unset, at most 1/16 of a shard's memory.",
         Apply::Number(|config, n| config.request_bytes_max = n as usize),
     ),
     super::connections::MAX,
@@ -639,7 +641,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1024, 1 << 40),
         "134217728",
         "bytes",
-        "Memory for the keys of a log being compacted, 24 bytes each, up to 2 GiB. At most three at a time.",
+        "Memory for each of three compactions, 24 bytes a key, up to 2 GiB; if unset, up to memory.bytes/64.",
         // Kafka's `LogCleaner` has the same limit. An allocation that fails would end the broker.
         Apply::Number(|config, n| config.engine.dedupe_bytes = n.min(i32::MAX.into()) as usize),
     ),

@@ -17,7 +17,7 @@ use engine::time::Instant;
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::fetcher::{Delivery, Fetcher};
-use replication::messages::AnswerPart;
+use replication::messages::{AnswerPart, Outcome};
 use replication::partition::Accepted;
 
 use super::{VERSION, decode_answer, encode_ask};
@@ -259,7 +259,7 @@ impl<E: NetEnv> Upstream<E> {
 
     async fn apply(&self, answer: &ResponseFrame) -> Result<(), LinkError> {
         let due = self.sent.borrow_mut().pop_front();
-        let Sent { number, session, seq, .. } = due.ok_or(LinkError::Closed)?;
+        let Sent { number, session, seq, at } = due.ok_or(LinkError::Closed)?;
         answer.expect(number)?;
         let response: FetchResponse<'_> = answer.decode(VERSION)?;
         if response.error_code != ErrorCode::None {
@@ -267,6 +267,10 @@ impl<E: NetEnv> Upstream<E> {
             return Err(LinkError::Io(std::io::Error::other(why)));
         }
         let parts = decode_answer(&response);
+        let bytes = parts
+            .iter()
+            .map(|it| if let Outcome::Records(Some(all)) = it.outcome { all.len() } else { 0 });
+        self.fetcher.borrow_mut().on_transfer(bytes.sum(), self.shard.env().now().since(at));
         let deliveries = self.fetcher.borrow_mut().on_answer(session, seq, parts);
         let deliveries = deliveries.map_err(|error| LinkError::Io(std::io::Error::other(error)))?;
         // The next request continues where this response ends, before the response is applied.

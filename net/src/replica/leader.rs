@@ -40,6 +40,10 @@ use crate::wire::{ErrorCode, Outgoing, RESPONSE_BYTES_MAX, encode_response};
 /// it for retention, compaction and a later leadership. Streams with 40 batches a second never send it alone.
 const WATERMARK_LINGER: Duration = Duration::from_millis(25);
 
+/// The time between two rescans for each partition of a stream, so that their cost does not grow with it. They only carry
+/// the offsets that retention and compaction have moved.
+const RESCAN_EACH: Duration = Duration::from_millis(20);
+
 /// One follower's stream. A connection has only one: a follower that begins another stream, or has
 /// registered again, reconnects.
 pub struct Session<E: NetEnv> {
@@ -123,7 +127,8 @@ impl<E: NetEnv> Session<E> {
             ready_set.take(Urgency::Lazy, |ready| stream.stir(ready.id));
         }
         if now >= self.rescan_at.get() {
-            self.rescan_at.set(now.after(RESCAN_EVERY));
+            let partitions = u32::try_from(stream.partitions()).unwrap_or(u32::MAX);
+            self.rescan_at.set(now.after(RESCAN_EVERY.max(RESCAN_EACH * partitions)));
             stream.stir_all();
         }
     }

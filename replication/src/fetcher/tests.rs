@@ -167,3 +167,20 @@ fn an_idle_fetcher_has_no_request_at_any_time() {
     }
     assert!(idle > 1_000, "{idle}");
 }
+
+#[test]
+fn a_distant_follower_that_is_behind_keeps_the_link_full() {
+    let mut fetcher = Fetcher::new(1, ReplicationConfig::default());
+    fetcher.place(standing(0, 0, 0));
+    let mut asks = Vec::from_iter(fetcher.next(at(0)));
+    let mut respond = |bytes, millis| {
+        fetcher.on_transfer(bytes, Duration::from_millis(millis));
+        fetcher.on_answer(1, asks.remove(0).seq, vec![answer(0)]).unwrap();
+        asks.extend(std::iter::from_fn(|| fetcher.next(at(0))));
+        (asks.len(), asks.last().unwrap().partition_bytes_max >> 20)
+    };
+    assert_eq!(respond(1 << 20, 200), (3, 10));
+    assert_eq!(respond(1 << 20, 20), (3, 5));
+    assert_eq!(respond(1 << 20, 1), (3, 1));
+    assert_eq!([(); 3].map(|()| respond(100, 500).0), [2, 1, 1], "it has caught up");
+}

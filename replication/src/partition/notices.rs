@@ -26,6 +26,8 @@ pub struct Notices(Rc<Inner>);
 struct Inner {
     noted: RefCell<BTreeSet<TopicPartition>>,
     timed: RefCell<Vec<TopicPartition>>,
+    /// Rises when `timed` gets its first partition.
+    first_timed: Watch,
     /// Raised with each notice.
     count: Watch,
     deleting: Turns,
@@ -58,6 +60,7 @@ impl Notices {
         Notices(Rc::new(Inner {
             noted: RefCell::default(),
             timed: RefCell::default(),
+            first_timed: Watch::new(0),
             count: Watch::new(0),
             deleting,
             preparing: Turns::new(PREPARING_MAX),
@@ -74,7 +77,22 @@ impl Notices {
     }
 
     pub(super) fn note_timed(&self, id: TopicPartition) {
+        if !self.has_timed() {
+            self.0.first_timed.raise(self.0.first_timed.value() + 1);
+        }
         self.0.timed.borrow_mut().push(id);
+    }
+
+    /// Whether [`Notices::take_timed`] has any.
+    pub fn has_timed(&self) -> bool {
+        !self.0.timed.borrow().is_empty()
+    }
+
+    /// Waits until it has.
+    pub async fn timed(&self) {
+        while !self.has_timed() {
+            let _ = self.0.first_timed.reach(self.0.first_timed.value() + 1).await;
+        }
     }
 
     /// Takes the partitions for which the passing of time may matter: leaders that wait for a follower or for the

@@ -20,10 +20,8 @@ use crate::env::NetEnv;
 
 /// How often leaders are checked for lagging replicas.
 const TICK: Duration = Duration::from_millis(100);
-/// At so many ticks all partitions are checked, and at the others only those that are timed.
-const TICKS_PER_ROUND: u64 = 10;
-/// Partitions of one request to the controller.
-const CHANGES_MAX: usize = 10_000;
+/// Partitions of one request to the controller, which decides on all of them in one entry.
+pub(crate) const CHANGES_MAX: usize = 2_000;
 /// Most requests in flight to the controller. Further changes collect for the next request: leaders
 /// add a returning broker to the ISR partition by partition, as it catches up.
 const PROPOSING_MAX: u64 = 4;
@@ -41,7 +39,6 @@ pub async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
     // Kept until it is due. A busy broker gets notices all the time, so a tick that restarted with
     // each notice would never fire.
     let mut next = shard.env().now().after(TICK);
-    let mut ticks = 0;
     loop {
         if begun - ended.value() >= PROPOSING_MAX {
             let stopping = shard.phase.stopping.reach(1);
@@ -53,6 +50,10 @@ pub async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
             false
         };
         let tick = async {
+            if !shard.partitions().notices.has_timed() {
+                shard.partitions().notices.timed().await;
+                next = next.max(shard.env().now().after(TICK));
+            }
             shard.env().sleep_until(next).await;
             true
         };
@@ -62,7 +63,6 @@ pub async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
         };
         let is_tick = future::or(stopping, future::or(tick, woken)).await;
         if is_tick {
-            ticks += 1;
             next = shard.env().now().after(TICK);
         }
         if shard.phase.stopping.value() > 0 {
@@ -84,12 +84,8 @@ pub async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
                 partition.on_tick();
             }
         };
-        match is_tick && ticks % TICKS_PER_ROUND == 0 {
-            true => shard.partitions().for_each(look),
-            false => noted.into_iter().for_each(|id| {
-                let opened = shard.partitions().opened(id);
-                opened.iter().for_each(|partition| look(id, partition));
-            }),
+        for id in noted {
+            shard.partitions().opened(id).iter().for_each(|partition| look(id, partition));
         }
         lost::report(&shard.partitions().cx, incomplete_leaders);
         for chunk in chunks(wishes) {
