@@ -7,6 +7,7 @@ pub mod controller_client;
 pub mod controller_server;
 mod deaths;
 mod isolation;
+mod isr_changes;
 pub mod lifecycle;
 pub mod metadata;
 pub(crate) mod report;

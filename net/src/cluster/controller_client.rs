@@ -38,8 +38,8 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_millis(50);
 /// How long a controller waits for new metadata before it reports none.
 const NEWS_WAIT: Duration = Duration::from_secs(5);
-/// Roughly how many bytes of metadata come at once.
-const NEWS_BYTES_MAX: i32 = 4 << 20;
+/// Roughly how many bytes of metadata come at once. Shard 0 applies them without a pause.
+const NEWS_BYTES_MAX: i32 = 512 << 10;
 /// How long an idle connection is kept. Each closed one blocks a port for a minute, so those of a burst stay.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 

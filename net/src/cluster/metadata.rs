@@ -28,6 +28,7 @@ use crate::broker::background;
 use crate::broker::shard::{Options, QuorumOptions, Shard};
 use crate::cluster::controller_client::Controllers;
 use crate::cluster::controller_server;
+use crate::cluster::isr_changes::IsrChanges;
 use crate::cluster::upgrade;
 use crate::env::NetEnv;
 
@@ -71,6 +72,7 @@ struct Inner<E: NetEnv> {
     /// The fetched image, for a node that has no controller of its own in the quorum.
     seen: RefCell<Arc<Image>>,
     seen_offset: Watch,
+    isr_changes: Rc<IsrChanges>,
 }
 
 impl<E: NetEnv> ControllerAccess<E> {
@@ -95,6 +97,7 @@ impl<E: NetEnv> ControllerAccess<E> {
             others,
             seen: RefCell::new(Arc::new(Image::empty())),
             seen_offset: Watch::new(0),
+            isr_changes: Rc::default(),
         }));
         match &access.0.voter {
             Some(metadata) if quorum.is_some() => {
@@ -311,7 +314,14 @@ async fn decide<E: NetEnv>(
     access: &ControllerAccess<E>,
     request: Request,
 ) -> Option<Reply> {
-    let answer = access.request(request).await?;
+    let answer = match request {
+        Request::AlterPartitions { broker, epoch, partitions } => {
+            let (inner, access) = (&access.0, access.clone());
+            let send = async move |merged| access.request(merged).await;
+            inner.isr_changes.propose(&inner.env, (broker, epoch), partitions, send).await?
+        }
+        request => access.request(request).await?,
+    };
     published.reach(answer.at.value()).await.ok()?;
     Some(answer.reply)
 }
