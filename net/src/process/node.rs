@@ -456,7 +456,8 @@ impl<E: NetEnv> Shard<E> {
         for (at, _) in stores.dirs.all.iter().enumerate().filter(|(_, dir)| dir.has_failed()) {
             stores.shared(at).disk.fail("it could not be used at the start");
         }
-        for one in stores.look(env, |id| self.owns(id)).await.map_err(NodeError::Journal)? {
+        let twice = stores.look(env, (self.index, self.count), |id| self.owner(id)).await;
+        for one in twice.map_err(NodeError::Journal)? {
             self.partitions().settle_twice(one).await;
         }
         self.phase.prepared.raise(1);

@@ -53,7 +53,12 @@ pub struct LogDir {
     health: Mutex<DirHealth>,
     /// The synced writes of each shard's journal.
     journals: Mutex<Vec<Arc<Histogram>>>,
+    /// Shard 0's listing at the start, by the shards that are yet to take their partitions from it.
+    listing: Mutex<BTreeMap<usize, Listing>>,
 }
+
+/// Stored partitions, and whether each is whole.
+type Listing = Vec<(TopicPartition, bool)>;
 
 impl LogDir {
     /// A directory with no known partitions. `has_failed`: it can be neither read nor written.
@@ -70,6 +75,7 @@ impl LogDir {
             volume: Arc::default(),
             health: Mutex::default(),
             journals: Mutex::default(),
+            listing: Mutex::default(),
         }
     }
 
@@ -89,6 +95,28 @@ impl LogDir {
         let journals = self.journals.lock().unwrap_or_else(PoisonError::into_inner);
         journals.iter().for_each(|writes| writes.add_to(&mut all));
         all.count()
+    }
+
+    /// The partitions of one `shard` of `count` that are stored here. Shard 0 starts first, and lists for all.
+    async fn stored_for<E: Env>(
+        &self,
+        env: &E,
+        (shard, count): (usize, usize),
+        owner: impl Fn(TopicPartition) -> usize,
+    ) -> io::Result<Listing> {
+        let listing = || self.listing.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(own) = listing().remove(&shard) {
+            return Ok(own);
+        }
+        let mut all = BTreeMap::from_iter((0..count).map(|shard| (shard, Listing::new())));
+        for found in stored(env, &self.path).await? {
+            all.entry(owner(found.0)).or_default().push(found);
+        }
+        let own = all.remove(&shard).unwrap_or_default();
+        if shard == 0 {
+            *listing() = all;
+        }
+        Ok(own)
     }
 
     /// Whether its volume, with this space, takes at most a few more batches.
@@ -244,11 +272,12 @@ impl<E: Env> Stores<E> {
         self.dirs.all[at].has_failed() || self.shared(at).disk.has_failed()
     }
 
-    /// Finds out where the partitions are that this shard `owns`; returns those that are in two places.
+    /// Finds out where the partitions are whose `owner` is this `shard` of so many; returns those that are in two places.
     pub async fn look(
         &self,
         env: &E,
-        owns: impl Fn(TopicPartition) -> bool,
+        shard: (usize, usize),
+        owner: impl Fn(TopicPartition) -> usize,
     ) -> io::Result<Vec<Twice>> {
         let mut twice = Vec::new();
         if self.is_one() {
@@ -264,7 +293,7 @@ impl<E: Env> Stores<E> {
                 lacks |= !dir.was_offline;
                 continue;
             }
-            let found = match stored(env, &dir.path).await {
+            let found = match dir.stored_for(env, shard, &owner).await {
                 Err(error) if at > 0 && Trouble::of(&error) == Trouble::Device => {
                     self.fail(at, &format!("looking for partitions: {error}"));
                     lacks = true;
@@ -272,7 +301,7 @@ impl<E: Env> Stores<E> {
                 }
                 found => found?,
             };
-            for (id, is_whole) in found.into_iter().filter(|(id, _)| owns(*id)) {
+            for (id, is_whole) in found {
                 let here = partition_dir(&dir.path, id);
                 if !is_whole {
                     // The partition was moving here, or being removed, when the process ended.
@@ -679,7 +708,7 @@ mod tests {
             }
             let marked = partition_dir(Path::new("/b"), id).join("moved");
             env.open(&marked, Open::Create).unwrap();
-            stores.look(&env, |_| true).await.unwrap()
+            stores.look(&env, (0, 1), |_| 0).await.unwrap()
         });
         let [twice] = &twice.expect("it runs")[..] else { panic!("it stands there twice") };
         (stores.place(id), twice.other.clone(), twice.is_spent)
