@@ -5,12 +5,14 @@
 //! each put or take, the other side wakes the task in the slot. Slots and ring use the same
 //! lock-free queue. Its sequentially consistent fences ensure that "leave the waker, check again"
 //! and "put the value, check the slot" cannot miss each other.
+//!
+//! The first value allocates the ring. So it lies on the sender's NUMA node, and most lanes of an idle broker have none.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use crossbeam_queue::ArrayQueue;
@@ -20,9 +22,9 @@ use super::{LaneReceive, LaneSend, Refused};
 /// Creates a lane of at most `len_max` values (at least 1). Both ends may go to any thread.
 pub fn lane<T: Send + 'static>(len_max: usize) -> (LaneTx<T>, LaneRx<T>) {
     let shared = Arc::new(Shared {
-        values: ArrayQueue::new(len_max),
+        ring: OnceLock::new(),
+        len_max,
         receiver: ArrayQueue::new(1),
-        sender: ArrayQueue::new(1),
         tx_gone: AtomicBool::new(false),
         rx_gone: AtomicBool::new(false),
     });
@@ -36,13 +38,34 @@ pub fn lane<T: Send + 'static>(len_max: usize) -> (LaneTx<T>, LaneRx<T>) {
 
 /// Lives on the two shards of the lane.
 struct Shared<T> {
-    values: ArrayQueue<T>,
+    ring: OnceLock<Box<Ring<T>>>,
+    len_max: usize,
     /// The receiving task's waker, while it waits for a value.
     receiver: ArrayQueue<Waker>,
-    /// The waker of the first of the sending tasks that wait for room.
-    sender: ArrayQueue<Waker>,
     tx_gone: AtomicBool,
     rx_gone: AtomicBool,
+}
+
+struct Ring<T> {
+    values: ArrayQueue<T>,
+    /// The waker of the first of the sending tasks that wait for room.
+    sender: ArrayQueue<Waker>,
+}
+
+impl<T> Shared<T> {
+    fn ring_to_send(&self) -> &Ring<T> {
+        let new = || Ring { values: ArrayQueue::new(self.len_max), sender: ArrayQueue::new(1) };
+        self.ring.get_or_init(|| Box::new(new()))
+    }
+
+    fn ring_to_receive(&self) -> Option<&Ring<T>> {
+        // The fence takes the place of the one in an empty ring.
+        let after_fence = || {
+            fence(Ordering::SeqCst);
+            self.ring.get()
+        };
+        self.ring.get().or_else(after_fence).map(|ring| &**ring)
+    }
 }
 
 fn wake(slot: &ArrayQueue<Waker>) {
@@ -64,7 +87,7 @@ impl<T> LaneTx<T> {
         if self.shared.rx_gone.load(Ordering::SeqCst) {
             return Err(Refused::Closed(value));
         }
-        self.shared.values.push(value).map_err(Refused::Full)?;
+        self.shared.ring_to_send().values.push(value).map_err(Refused::Full)?;
         wake(&self.shared.receiver);
         Ok(())
     }
@@ -122,7 +145,7 @@ impl<T> Sending<'_, T> {
             }
             if !last {
                 self.wait(cx);
-                drop(self.tx.shared.sender.force_push(cx.waker().clone()));
+                drop(self.tx.shared.ring_to_send().sender.force_push(cx.waker().clone()));
             }
         }
         Poll::Pending
@@ -173,8 +196,9 @@ pub struct LaneRx<T> {
 
 impl<T> LaneRx<T> {
     fn pop(&self) -> Option<T> {
-        let value = self.shared.values.pop()?;
-        wake(&self.shared.sender);
+        let ring = self.shared.ring_to_receive()?;
+        let value = ring.values.pop()?;
+        wake(&ring.sender);
         Some(value)
     }
 }
@@ -205,8 +229,9 @@ impl<T> Drop for LaneRx<T> {
     fn drop(&mut self) {
         self.shared.rx_gone.store(true, Ordering::SeqCst);
         // Drop the unreceived values now: they may hold buffers or descriptors.
-        while self.shared.values.pop().is_some() {}
-        wake(&self.shared.sender);
+        let Some(ring) = self.shared.ring_to_receive() else { return };
+        while ring.values.pop().is_some() {}
+        wake(&ring.sender);
     }
 }
 

@@ -53,6 +53,8 @@ struct Inner<E: NetEnv, C: Send + 'static, A: Send + 'static> {
     answers: Vec<Option<Outbox<E, A>>>,
     waiting: RefCell<BTreeMap<u64, Rc<OpenCall<A>>>>,
     next: Cell<u64>,
+    /// How many outboxes of calls are being pumped.
+    congested: Rc<Cell<usize>>,
     /// Calls of others that can be forgotten, by the shard that made them and their number.
     forgettable: RefCell<BTreeMap<(usize, u64), Watch>>,
 }
@@ -61,6 +63,8 @@ struct Outbox<E: NetEnv, T: Send + 'static> {
     lane: E::LaneTx<Numbered<T>>,
     waiting: RefCell<VecDeque<Numbered<T>>>,
     pumping: Cell<bool>,
+    /// Counts this outbox while it is being pumped.
+    pumped: Rc<Cell<usize>>,
 }
 
 struct OpenCall<A> {
@@ -89,9 +93,15 @@ impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Mesh<E, C, A> {
         F: Future<Output = ()> + 'static,
     {
         let Ends { calls, answers } = ends;
+        let (congested, answering) = (Rc::default(), Rc::default());
         let mesh = Mesh(Rc::new(Inner {
-            calls: calls.to.into_iter().map(|lane| lane.map(Outbox::new)).collect(),
-            answers: answers.to.into_iter().map(|lane| lane.map(Outbox::new)).collect(),
+            calls: calls.to.into_iter().map(|lane| Some(Outbox::new(lane?, &congested))).collect(),
+            answers: answers
+                .to
+                .into_iter()
+                .map(|lane| Some(Outbox::new(lane?, &answering)))
+                .collect(),
+            congested,
             waiting: RefCell::new(BTreeMap::new()),
             next: Cell::new(0),
             forgettable: RefCell::default(),
@@ -152,7 +162,7 @@ impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Mesh<E, C, A> {
 
     /// Whether calls wait because the lane to another shard is full.
     pub fn is_congested(&self) -> bool {
-        self.0.calls.iter().flatten().any(|outbox| outbox.pumping.get())
+        self.0.congested.get() > 0
     }
 
     /// Calls whose answers are still awaited.
@@ -171,8 +181,13 @@ impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Mesh<E, C, A> {
 }
 
 impl<E: NetEnv, T: Send + 'static> Outbox<E, T> {
-    fn new(lane: E::LaneTx<Numbered<T>>) -> Outbox<E, T> {
-        Outbox { lane, waiting: RefCell::new(VecDeque::new()), pumping: Cell::new(false) }
+    fn new(lane: E::LaneTx<Numbered<T>>, pumped: &Rc<Cell<usize>>) -> Outbox<E, T> {
+        Outbox {
+            lane,
+            waiting: RefCell::default(),
+            pumping: Cell::new(false),
+            pumped: pumped.clone(),
+        }
     }
 
     /// Signals that the caller no longer waits. If the lane is full, the signal goes ahead of the next call:
@@ -210,6 +225,7 @@ impl<E: NetEnv, T: Send + 'static> Outbox<E, T> {
         if outbox.pumping.replace(true) {
             return;
         }
+        outbox.pumped.update(|count| count + 1);
         let inner = keep();
         env.spawn(LANES, async move {
             let outbox = find(&inner)[to].as_ref().expect("seen before");
@@ -220,6 +236,7 @@ impl<E: NetEnv, T: Send + 'static> Outbox<E, T> {
                 }
             }
             outbox.pumping.set(false);
+            outbox.pumped.update(|count| count - 1);
         });
     }
 }
