@@ -42,6 +42,9 @@ pub fn describe<E: NetEnv>(
         resigned: read(&health.resigned),
         awaiting_logs: read(&health.awaiting_logs),
         handover_age_ms: handover_age.map_or(-1, u64::cast_signed),
+        failed_dirs: shard.stores.dirs.all.iter().filter(|dir| dir.has_failed()).count() as i32,
+        offline: read(&health.unscrubbed),
+        shards: shard.count as i32,
     }))
 }
 
@@ -58,6 +61,7 @@ fn of_dir(dir: &LogDir) -> HealthOfDir<'static> {
         scrub_bytes: scrub.bytes.cast_signed(),
         scrub_total_bytes: scrub.total_bytes.cast_signed(),
         scrub_findings: health.scrub_findings.cast_signed(),
+        scrub_skipped: health.scrub_skipped.cast_signed(),
         scrubbed_at_ms: health.scrubbed_at.map_or(-1, |it| it.0),
     }
 }

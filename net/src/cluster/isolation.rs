@@ -84,6 +84,14 @@ pub(super) async fn watch<E: NetEnv>(shard: &Shard<E>, contact: &Contact) {
         if !is_silent() {
             now.clear();
         }
+        // After a pause of this process, the image may have overtaken the survey.
+        let image = shard.image();
+        now.retain(|id, it| {
+            image
+                .partition(id.topic, id.partition)
+                .is_some_and(|known| known.leader_epoch == it.epoch)
+        });
+        drop(image);
         if now != resigned {
             publish(shard, &resigned, &now);
             resigned = now;

@@ -62,7 +62,7 @@ pub(super) const SCRUB_INTERVAL: Setting = row(
 pub(super) const SCRUB_RATE: Setting = row(
     "log.scrub.bytes.per.second",
     Values::Number(1 << 10, 1 << 40),
-    "33554432",
+    "16777216",
     "bytes",
     "Most bytes that the scrubber reads from one log directory in a second.",
     Apply::Checked,

@@ -26,6 +26,8 @@ pub struct Health {
     handed_over_at: Mutex<Option<Timestamp>>,
     /// Its replicas whose election waits for the logs of other replicas.
     pub awaiting_logs: AtomicU64,
+    /// The replicas that were offline when its last scrub began.
+    pub unscrubbed: AtomicU64,
 }
 
 impl Health {
@@ -58,6 +60,8 @@ pub struct DirHealth {
     pub scrubbed_at: Option<Timestamp>,
     /// The damaged places that the running pass has found, or else the last one.
     pub scrub_findings: u64,
+    /// The segments that it could not read at all.
+    pub scrub_skipped: u64,
     /// The bytes that the scrubber has read since the broker's start.
     pub scrubbed_bytes: u64,
 }

@@ -63,6 +63,12 @@ message! {
         awaiting_logs: i64,
         /// Milliseconds since it last handed leaderships over because no follower reached it; -1: never.
         handover_age_ms: i64 = -1,
+        /// Its log directories that have failed.
+        failed_dirs: i32,
+        /// The replicas that were offline when its last scrub began.
+        offline: i64,
+        /// Its number of shards.
+        shards: i32,
     }
 
     /// One log directory.
@@ -84,6 +90,8 @@ message! {
         scrub_total_bytes: i64,
         /// The damaged places that this scrub has found, or else the last one.
         scrub_findings: i64,
+        /// The segments that it could not read at all.
+        scrub_skipped: i64,
         /// When the last scrub ended; -1: never.
         scrubbed_at_ms: i64 = -1,
     }

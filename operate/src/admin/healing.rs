@@ -23,6 +23,12 @@ pub struct Healing {
     pub awaiting_logs: u64,
     /// Milliseconds since it last handed leaderships over because no follower reached it.
     pub handover_age_ms: Option<u64>,
+    /// Its log directories that have failed.
+    pub failed_dirs: u64,
+    /// The replicas that were offline when its last scrub began.
+    pub offline: u64,
+    /// Its number of shards.
+    pub shards: u64,
 }
 
 /// How one log directory writes, and its scrub.
@@ -45,6 +51,8 @@ pub struct DirProgress {
     pub scrub_total_bytes: u64,
     /// The damaged places that this scrub has found, or else the last one.
     pub scrub_findings: u64,
+    /// The segments that it could not read at all.
+    pub scrub_skipped: u64,
     /// When the last scrub ended, in milliseconds since 1970.
     pub scrubbed_at_ms: Option<i64>,
 }
@@ -75,6 +83,7 @@ impl DirProgress {
             scrub_bytes: count(dir.scrub_bytes),
             scrub_total_bytes: count(dir.scrub_total_bytes),
             scrub_findings: count(dir.scrub_findings),
+            scrub_skipped: count(dir.scrub_skipped),
             scrubbed_at_ms: Some(dir.scrubbed_at_ms).filter(|at| *at >= 0),
         }
     }
@@ -114,6 +123,9 @@ impl Admin {
                 resigned: count(response.resigned),
                 awaiting_logs: count(response.awaiting_logs),
                 handover_age_ms: response.handover_age_ms.try_into().ok(),
+                failed_dirs: count(response.failed_dirs.into()),
+                offline: count(response.offline),
+                shards: count(response.shards.into()),
             })
         })
     }

@@ -59,13 +59,18 @@ impl Scrub {
         let value = now.iter().map(|(id, told)| match told {
             Ok(it) => json!({
                 "id": id, "dirs": it.dirs, "damaged": it.damaged, "repairs": it.repairs,
-                "repair_bytes": it.repair_bytes,
+                "repair_bytes": it.repair_bytes, "offline": it.offline, "failed_dirs": it.failed_dirs,
             }),
             Err(error) => json!({ "id": id, "error": error }),
         });
         connection.show(&json!({ "brokers": Vec::from_iter(value) }), as_text(&now))?;
         let is_left_out = |(id, told): &(&i32, &Result<Healing, Error>)| match told {
-            Ok(told) => waits && !told.dirs.iter().all(|dir| has_ended(&before, **id, dir)),
+            Ok(told) => {
+                let is_read =
+                    |dir: &DirProgress| has_ended(&before, **id, dir) && dir.scrub_skipped == 0;
+                waits
+                    && (!told.dirs.iter().all(is_read) || told.offline > 0 || told.failed_dirs > 0)
+            }
             Err(_) => true,
         };
         let left_out = Vec::from_iter(now.iter().filter(is_left_out).map(|(id, _)| id));
@@ -75,7 +80,7 @@ impl Scrub {
             Err(format!("not repaired: {damaged}; see `ringbolt help incidents damaged-data`")
                 .into())
         } else if !left_out.is_empty() {
-            Err(format!("the data of these brokers is not checked: {}", list(left_out)).into())
+            Err(format!("not all data of these brokers is checked: {}", list(left_out)).into())
         } else {
             Ok(())
         }
@@ -149,6 +154,16 @@ fn as_text(brokers: &Brokers) -> String {
             };
             let ended = dir.scrubbed_at_ms.map_or("never".into(), units::time);
             rows.push([id.to_string(), dir.path.clone(), scrub, ended, count(dir.scrub_findings)]);
+        }
+        let skipped = told.dirs.iter().map(|dir| dir.scrub_skipped).sum();
+        for (count, what) in [
+            (told.failed_dirs, "failed disk"),
+            (told.offline, "offline replica"),
+            (skipped, "unreadable segment"),
+        ] {
+            lines.extend((count > 0).then(|| {
+                format!("Broker {id} has {}, which a scrub leaves out.", plural(count, what))
+            }));
         }
         if told.repairs > 0 {
             let (repairs, copied) = (plural(told.repairs, "repair"), bytes(told.repair_bytes));

@@ -111,6 +111,15 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
     for id in cluster.brokers.iter().map(|it| it.id).filter(|id| snapshot.is_drained(*id)) {
         head += &format!("\nBroker {id} is drained, until `ringbolt cluster drain {id} --undo`.");
     }
+    let is_up = |id: &i32| snapshot.dirs.get(id).is_some_and(Result::is_ok);
+    let untold =
+        Vec::from_iter(healing.iter().filter(|(id, it)| it.is_err() && is_up(id)).map(|it| it.0));
+    if !untold.is_empty() {
+        head += &format!(
+            "\nThese brokers were not examined for stalled disks and damage: {}.",
+            list(untold)
+        );
+    }
     let text = [
         head,
         table(

@@ -53,7 +53,7 @@ pub(crate) async fn turn<E: NetEnv>(
             Err(ReadError::Device(error)) if super::is_short(&error) => SHORTAGE_PAUSE,
             Err(error) => {
                 tracing::warn!(%id, %error, "the scrubber passes over a segment");
-                dir.health().scrub_findings += 1;
+                dir.health().scrub_skipped += 1;
                 Box::pin(scrub.skip()).await;
                 Duration::ZERO
             }

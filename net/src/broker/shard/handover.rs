@@ -67,9 +67,12 @@ pub(super) async fn unless_reached<E: NetEnv>(
     let handed_over = &shard.state::<Contacts>().handed_over;
     let between = shard.options().broker.replication.lag_max * LAGS_BETWEEN;
     handed_over.borrow_mut().retain(|_, (_, at)| now.since(*at) < between);
-    shrinking.retain(|(id, _, followers)| {
+    shrinking.retain(|(id, leader_epoch, followers)| {
+        let known = shard.image().partition(id.topic, id.partition).map(|it| it.leader_epoch);
         let count = handed_over.borrow().get(id).map_or(0, |(count, _)| *count);
-        count < followers.len() && !followers.iter().any(|it| reached.contains(it))
+        known == Some(*leader_epoch)
+            && count < followers.len()
+            && !followers.iter().any(|it| reached.contains(it))
     });
     let ids = BTreeSet::from_iter(shrinking.iter().map(|(id, ..)| *id));
     let partitions = Vec::from_iter(shrinking.into_iter().map(|(id, epoch, _)| (id, epoch)));

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engine::crc::crc32c;
@@ -41,6 +42,7 @@ struct State {
     begun_at: Timestamp,
     ended_at: Option<Timestamp>,
     findings: u64,
+    skipped: u64,
     bytes: u64,
     /// The next partition and offset of the pass that runs.
     next: Option<(TopicPartition, Offset)>,
@@ -48,11 +50,11 @@ struct State {
 
 impl State {
     fn encode(&self) -> Vec<u8> {
-        let State { begun_at, ended_at, findings, bytes, next } = *self;
+        let State { begun_at, ended_at, findings, skipped, bytes, next } = *self;
         let ended_at = ended_at.map_or(-1, |it| it.0);
         let next =
             next.map_or(String::new(), |(id, at)| format!(" {} {} {at}", id.topic, id.partition));
-        let line = format!("{} {ended_at} {findings} {bytes}{next}", begun_at.0);
+        let line = format!("{} {ended_at} {findings} {skipped} {bytes}{next}", begun_at.0);
         let line = format!("{:08x} {line}", crc32c(line.as_bytes()));
         format!("{line:0$}\n", STATE_BYTES - 1).into_bytes()
     }
@@ -63,6 +65,7 @@ impl State {
             begun_at: Timestamp(words.next()?.parse().ok()?),
             ended_at: Some(Timestamp(words.next()?.parse().ok()?)).filter(|it| it.0 >= 0),
             findings: words.next()?.parse().ok()?,
+            skipped: words.next()?.parse().ok()?,
             bytes: words.next()?.parse().ok()?,
             next: None,
         };
@@ -128,7 +131,14 @@ async fn run<E: NetEnv>(shard: &Shard<E>, at: usize) {
         return;
     }
     let loaded = State::load(env, &dir.path).await;
-    let new = State { begun_at: env.wall(), ended_at: None, findings: 0, bytes: 0, next: None };
+    let new = State {
+        begun_at: env.wall(),
+        ended_at: None,
+        findings: 0,
+        skipped: 0,
+        bytes: 0,
+        next: None,
+    };
     let mut state = loaded.unwrap_or(new);
     if loaded.is_none() {
         state.save(env, &dir.path).await;
@@ -137,6 +147,7 @@ async fn run<E: NetEnv>(shard: &Shard<E>, at: usize) {
         let (seen, is_wanted) = {
             let mut health = dir.health();
             (health.scrubbed_at, health.scrub_findings) = (state.ended_at, state.findings);
+            health.scrub_skipped = state.skipped;
             (wanted.value(), health.is_scrub_wanted)
         };
         // A time in the future was that of a wrong clock.
@@ -157,7 +168,7 @@ async fn run<E: NetEnv>(shard: &Shard<E>, at: usize) {
 async fn pass<E: NetEnv>(shard: &Shard<E>, at: usize, state: &mut State, bytes_per_second: u64) {
     let (env, dir) = (shard.env(), &shard.stores.dirs.all[at]);
     if state.next.is_none() {
-        (state.begun_at, state.findings, state.bytes) = (env.wall(), 0, 0);
+        (state.begun_at, state.findings, state.skipped, state.bytes) = (env.wall(), 0, 0, 0);
     }
     let logs = logs_in(shard, at).await;
     {
@@ -165,6 +176,7 @@ async fn pass<E: NetEnv>(shard: &Shard<E>, at: usize, state: &mut State, bytes_p
         let total_bytes = logs.iter().map(|(_, bytes)| bytes).sum();
         health.scrub = Some(ScrubProgress { bytes: state.bytes, total_bytes });
         (health.is_scrub_wanted, health.scrub_findings) = (false, state.findings);
+        health.scrub_skipped = state.skipped;
     }
     let (resumed, mut saved_at) = (state.next, None);
     for (id, _) in logs.into_iter().filter(|(id, _)| resumed.is_none_or(|(first, _)| *id >= first))
@@ -174,7 +186,8 @@ async fn pass<E: NetEnv>(shard: &Shard<E>, at: usize, state: &mut State, bytes_p
             if saved_at.is_none_or(|it| env.now().since(it) >= SAVE_EVERY) {
                 let health = dir.health().clone();
                 (state.findings, state.next) = (health.scrub_findings, Some((id, from)));
-                state.bytes = health.scrub.unwrap_or_default().bytes;
+                (state.bytes, state.skipped) =
+                    (health.scrub.unwrap_or_default().bytes, health.scrub_skipped);
                 state.save(env, &dir.path).await;
                 saved_at = Some(env.now());
             }
@@ -193,9 +206,10 @@ async fn pass<E: NetEnv>(shard: &Shard<E>, at: usize, state: &mut State, bytes_p
         let mut health = dir.health();
         (state.ended_at, state.findings, state.next) =
             (Some(env.wall()), health.scrub_findings, None);
-        state.bytes = health.scrub.unwrap_or_default().bytes;
+        (state.bytes, state.skipped) =
+            (health.scrub.unwrap_or_default().bytes, health.scrub_skipped);
         health.scrubbed_at = state.ended_at;
-        tracing::info!(dir = %dir.path.display(), state.bytes, state.findings, "a scrub has ended");
+        tracing::info!(dir = %dir.path.display(), state.bytes, state.findings, state.skipped, "a scrub has ended");
     }
     dir.health().scrub = None;
     state.save(env, &dir.path).await;
@@ -203,7 +217,8 @@ async fn pass<E: NetEnv>(shard: &Shard<E>, at: usize, state: &mut State, bytes_p
     env.sleep_until(env.now().after(OPEN_PAUSE)).await;
 }
 
-/// The logs of a directory on all shards, with their bytes and in order. Waits until they have been opened.
+/// The logs of a directory on all shards, with their bytes and in order. Waits until they have been opened, and counts
+/// the replicas of all directories that could not be.
 async fn logs_in<E: NetEnv>(shard: &Shard<E>, at: usize) -> Vec<(TopicPartition, u64)> {
     let list = async move |shard: &Shard<E>| {
         while !shard.stores.has_looked() {
@@ -214,13 +229,17 @@ async fn logs_in<E: NetEnv>(shard: &Shard<E>, at: usize) -> Vec<(TopicPartition,
             .all()
             .into_iter()
             .filter(|(id, _)| shard.stores.place(*id) == Some(at));
-        Vec::from_iter(here.map(|(id, partition)| (id, partition.log().size())))
+        let logs = Vec::from_iter(here.map(|(id, partition)| (id, partition.log().size())));
+        (logs, shard.partitions().offline())
     };
     let calls = Vec::from_iter(shard.others().map(|other| shard.park(other, list)));
-    let mut logs = list(shard).await;
+    let (mut logs, mut offline) = list(shard).await;
     for call in calls {
-        logs.extend(call.answer().await);
+        let (more, count) = call.answer().await;
+        logs.extend(more);
+        offline += count;
     }
+    shard.options().metrics.health.unscrubbed.store(offline as u64, Ordering::Relaxed);
     logs.sort_unstable();
     logs
 }
@@ -231,7 +250,14 @@ fn a_state_is_read_back_unless_it_is_damaged() {
         TopicPartition { topic: TopicId::from_bytes([9; 16]), partition: PartitionIndex(i32::MAX) };
     for next in [None, Some((id, Offset::new(1 << 62)))] {
         let ended_at = next.map(|_| Timestamp(i64::MAX));
-        let state = State { begun_at: Timestamp(7), ended_at, findings: 2, bytes: u64::MAX, next };
+        let state = State {
+            begun_at: Timestamp(7),
+            ended_at,
+            findings: 2,
+            skipped: 3,
+            bytes: u64::MAX,
+            next,
+        };
         let mut bytes = state.encode();
         assert_eq!((bytes.len(), State::decode(&bytes)), (STATE_BYTES, Some(state)));
         bytes[9] ^= 1;

@@ -1,5 +1,6 @@
 //! The findings about troubles that a broker heals by itself, or works around.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Finding, Severity};
@@ -25,7 +26,22 @@ pub(super) fn findings(all: &Each<i32, Healing>) -> Vec<Finding> {
             ..it
         }));
     }
+    found.extend(of_shards(all));
     found
+}
+
+/// A follower's stream stays on one thread of its leader only if both have equally many shards.
+fn of_shards(all: &Each<i32, Healing>) -> Option<Finding> {
+    let mut brokers = BTreeMap::<u64, Vec<String>>::new();
+    for (id, healing) in all.iter().filter_map(|(id, it)| Some((id, it.as_ref().ok()?))) {
+        brokers.entry(healing.shards).or_default().push(id.to_string());
+    }
+    let counts = brokers.iter().map(|(shards, ids)| format!("{shards} on {}", ids.join(", ")));
+    let counts = Vec::from_iter(counts).join("; ");
+    let text =
+        format!("The brokers have unequal numbers of shards ({counts}), which slows replication.");
+    (brokers.len() > 1)
+        .then(|| Finding::new(Severity::Warning, "shards-unequal", "lagging-replica", text))
 }
 
 /// The median probe of the other directories, if `dir` is far slower.
@@ -108,7 +124,7 @@ mod tests {
         }));
         change(&mut all[0]);
         let found = findings(&(1..).zip(all.into_iter().map(Ok)).collect());
-        Vec::from_iter(found.iter().map(|it| format!("{}@{}", it.kind, it.broker.unwrap())))
+        Vec::from_iter(found.iter().map(|it| format!("{}@{}", it.kind, it.broker.unwrap_or(0))))
             .join(" ")
     }
 
@@ -133,6 +149,7 @@ mod tests {
         assert_eq!([599_999, 600_000].map(handover), ["broker-unreached@1", ""]);
         assert_eq!(kinds(&[1], |it| it.resigned = 1), "broker-cut-off@1");
         assert_eq!(kinds(&[1], |it| it.awaiting_logs = 1), "awaiting-logs@1");
+        assert_eq!(kinds(&[1, 1], |it| it.shards = 2), "shards-unequal@0");
         let damaged = [("a", 0), ("a", 1), ("b", 0)].map(|(topic, partition)| Damaged {
             id: TopicPartition::new(topic, partition),
             why: String::new(),
