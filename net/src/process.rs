@@ -199,7 +199,8 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
         tracing::info!(
             memory_mib = sizing.memory_bytes >> 20,
             worst_case_mib = worst_case >> 20,
-            connections_max = sizing.connections(options.broker.connections.max),
+            connections_max =
+                sizing.connections_beside(&options.broker, options.broker.connections.max, 0),
             "the limits are sized"
         );
     }
@@ -311,8 +312,10 @@ struct ToShard {
 
 fn startups(bindings: Bindings, news: &mpsc::Sender<News>) -> (Vec<Startup>, Vec<ToShard>) {
     let shards = bindings.len();
-    let calls: Vec<LaneEnds<RealEnv, _>> = mesh(shards, LANE_LEN_MAX);
-    let answers: Vec<LaneEnds<RealEnv, _>> = mesh(shards, LANE_LEN_MAX);
+    // The more lanes lead to a shard, the less each of them carries.
+    let len = (4 * LANE_LEN_MAX / shards).clamp(LANE_LEN_MAX / 8, LANE_LEN_MAX);
+    let calls: Vec<LaneEnds<RealEnv, _>> = mesh(shards, len);
+    let answers: Vec<LaneEnds<RealEnv, _>> = mesh(shards, len);
     let mut to_shards = Vec::with_capacity(shards);
     let startups =
         calls.into_iter().zip(answers).zip(bindings).map(|((calls, answers), bindings)| {

@@ -138,7 +138,9 @@ enum End {
     Body { api: &'static str, error: DecodeError },
     #[error("a produce without acks failed with {0:?}")]
     Unacknowledged(crate::wire::ErrorCode),
-    #[error("a response of {0} bytes is larger than {RESPONSE_BYTES_MAX}")]
+    #[error(
+        "a response of {0} bytes is larger than the limit, which follows memory.bytes up to {RESPONSE_BYTES_MAX}"
+    )]
     Answer(usize),
     #[error("there is no memory for a response of {0} bytes: other clients do not read theirs")]
     NoRoom(usize),

@@ -11,7 +11,7 @@
 //! through a watch. A waiting fetch holds no records.
 
 use std::net::SocketAddr;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use coordinator::cluster::features::SHARE_VERSION;
 use coordinator::group::consumer::topics::View;
@@ -19,7 +19,7 @@ use coordinator::group::request::{Reply, Request};
 use coordinator::group::share::config::Settings;
 use coordinator::group::share::{self, Action, Fault};
 
-use crate::broker::admission::share_session::ShareSessions;
+use crate::broker::admission::share_session::{MemberKey, ShareSessions};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;
@@ -54,14 +54,17 @@ pub(crate) fn settings<E: NetEnv>(shard: &Shard<E>, group: &str) -> Settings {
     settings
 }
 
-/// The broker's share sessions.
-pub(crate) fn sessions<E: NetEnv>(shard: &Shard<E>) -> MutexGuard<'_, ShareSessions> {
-    shard.options().share_sessions.lock().unwrap_or_else(PoisonError::into_inner)
+/// The share sessions among which a member's is.
+pub(crate) fn sessions<'s, E: NetEnv>(
+    shard: &'s Shard<E>,
+    member: &MemberKey,
+) -> MutexGuard<'s, ShareSessions> {
+    shard.options().share_sessions.of(member)
 }
 
 /// Ends the sessions of a closed connection, and takes their members' records back.
 pub(crate) fn on_disconnect<E: NetEnv>(shard: &Shard<E>, peer: SocketAddr) {
-    let members = sessions(shard).on_disconnect(peer);
+    let members = shard.options().share_sessions.on_disconnect(peer);
     members.iter().for_each(|member| deliver::release_all(shard, member));
 }
 

@@ -120,6 +120,7 @@ pub mod write_txn_markers;
 mod writer;
 
 pub use array::{Array, Iter};
+pub(crate) use encoded::encode_response_within;
 pub use encoded::{
     Encoded, FRAME_LEN_BYTES, Outgoing, Part, RESPONSE_BYTES_MAX, Run, decode_response,
     encode_request, encode_response,

@@ -17,7 +17,7 @@ use crate::env::NetEnv;
 use crate::limits::Tenant;
 use crate::limits::hits::Hits;
 use crate::wire::apis::Api;
-use crate::wire::{Encoded, Message, RequestHeader, encode_response};
+use crate::wire::{Encoded, Message, RequestHeader, encode_response_within};
 
 /// The kind of peer that a listener is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,6 +84,7 @@ pub struct Policy<'p> {
     pub(super) usage: &'p Usage,
     pub(super) limits: &'p LimitsConfig,
     pub(super) hits: &'p Hits,
+    response_bytes_max: usize,
     /// Always the newest. Thousands of requests that wait must not each keep another version.
     /// So a verdict may change at any `await`: a handler keeps those that shape its response.
     pub(super) image: &'p RefCell<Arc<Image>>,
@@ -96,7 +97,16 @@ impl<'p> Policy<'p> {
     pub fn new(options: &'p Options, image: &'p RefCell<Arc<Image>>) -> Policy<'p> {
         let (settings, usage) = (&options.broker.security, &*options.usage);
         let (limits, hits) = (&options.broker.limits, &options.metrics.limits);
-        Policy { settings, usage, limits, hits, image, is_denied: Cell::new(false) }
+        let response_bytes_max = options.sizing.response_bytes();
+        Policy {
+            settings,
+            usage,
+            limits,
+            hits,
+            response_bytes_max,
+            image,
+            is_denied: Cell::new(false),
+        }
     }
 
     /// The rules of a shard.
@@ -159,7 +169,12 @@ impl<'c> RequestContext<'c> {
 
     /// Encodes the response. The pipeline sets its throttle time.
     pub fn encode<'a>(&self, response: &impl Message<'a>) -> Encoded {
-        encode_response(response, self.version, self.correlation_id)
+        encode_response_within(
+            response,
+            self.version,
+            self.correlation_id,
+            self.policy.response_bytes_max,
+        )
     }
 
     /// The context of an anonymous Metadata request on the listener `here`.
@@ -175,6 +190,7 @@ impl<'c> RequestContext<'c> {
             usage,
             limits,
             hits,
+            response_bytes_max: usize::MAX,
             image: Box::leak(Box::new(Arc::new(Image::empty()).into())),
             is_denied: Cell::new(false),
         };

@@ -11,7 +11,7 @@ use coordinator::cluster::quota::Kind;
 use engine::time::Instant;
 
 use super::context::{RequestContext, Role};
-use crate::broker::usage::{Meter, Usage};
+use crate::broker::usage::{Ledger, Meter};
 use crate::wire::api_versions::ApiVersionsRequest;
 use crate::wire::client_quotas::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use crate::wire::create_partitions::CreatePartitionsRequest;
@@ -64,18 +64,23 @@ impl Quotas {
         Quotas { time: None, ..self }
     }
 
+    /// Whether the API has a quota of controller mutations. Those are charged to the broker's counters at once.
+    pub(crate) fn is_of_mutations(&self) -> bool {
+        self.own.is_some_and(|(kind, _)| kind == Kind::ControllerMutations)
+    }
+
     /// Most bytes of one Fetch response: the quota of one second.
     pub fn fetch_bytes_max(&self) -> usize {
         self.own.map_or(usize::MAX, |(_, meter)| meter.per_second as usize)
     }
 
     /// How long the request has to wait, because earlier ones exceeded a quota.
-    pub fn delay(&self, usage: &Usage, now: Instant) -> Duration {
+    pub fn delay(&self, usage: &impl Ledger, now: Instant) -> Duration {
         Quotas { own: self.own.filter(|_| !self.refuses), ..*self }.throttle_time(usage, now)
     }
 
     /// How long the client has to pause from now on.
-    pub fn throttle_time(&self, usage: &Usage, now: Instant) -> Duration {
+    pub fn throttle_time(&self, usage: &impl Ledger, now: Instant) -> Duration {
         let pause = |meter| usage.charge(meter, 0.0, now);
         let own = self.own.map(|(_, meter)| pause(meter));
         let most = if self.raises { TIME_PAUSE_MAX } else { Duration::MAX };
@@ -83,7 +88,7 @@ impl Quotas {
     }
 
     /// Charges bytes or partitions, if the request has a quota of this kind.
-    pub fn charge(&self, usage: &Usage, kind: Kind, units: usize, now: Instant) {
+    pub fn charge(&self, usage: &impl Ledger, kind: Kind, units: usize, now: Instant) {
         if let Some((_, meter)) = self.own.filter(|own| own.0 == kind) {
             usage.charge(meter, units as f64, now);
         }
@@ -139,7 +144,7 @@ impl RequestContext<'_> {
 
 #[test]
 fn a_pause_for_request_time_is_bounded_only_on_the_way_to_a_higher_quota() {
-    let (usage, now) = (Usage::default(), Instant::ZERO);
+    let (usage, now) = (crate::broker::usage::Usage::default(), Instant::ZERO);
     let quotas = Quotas { time: Some(Meter::new((), 1.0, BURST)), ..Quotas::default() };
     usage.charge_time(quotas.time().unwrap(), Duration::from_secs(5), now);
     assert_eq!(quotas.delay(&usage, now), Duration::from_secs(499));

@@ -141,7 +141,7 @@ async fn apply_acknowledgements<'p, 'f: 'p, E: NetEnv>(
 }
 
 fn close<E: NetEnv>(shard: &Shard<E>, member: &MemberKey) {
-    share::sessions(shard).close(member);
+    share::sessions(shard, member).close(member);
     deliver::release_all(shard, member);
 }
 
@@ -168,7 +168,7 @@ pub async fn acknowledge<E: NetEnv>(
     let request = ShareAcknowledgeRequest::decode(&mut body, context.version)?;
     let admitted =
         identify(shard, context, request.group_id, request.member_id).and_then(|member| {
-            let mut sessions = share::sessions(shard);
+            let mut sessions = share::sessions(shard, &member);
             let session = match request.share_session_epoch {
                 OPEN_EPOCH => Err(ErrorCode::InvalidShareSessionEpoch),
                 CLOSE_EPOCH => sessions.find(&member),
@@ -232,7 +232,7 @@ fn update_session<E: NetEnv>(
     if !(0..=RECORD_LIMIT).contains(&request.share_acquire_mode) {
         return Err(invalid("Unknown ShareAcquireMode."));
     }
-    let mut sessions = share::sessions(shard);
+    let mut sessions = share::sessions(shard, member);
     let session = match request.share_session_epoch {
         OPEN_EPOCH if named.iter().any(|(_, it)| !it.acknowledgement_batches.is_empty()) => {
             return Err(invalid("The request that opens a share session cannot acknowledge."));
@@ -310,7 +310,7 @@ pub async fn fetch<E: NetEnv>(
     });
     drop(resolve);
     if unusable > UNUSABLE_MAX {
-        share::sessions(shard).close(&member);
+        share::sessions(shard, &member).close(&member);
     }
 
     let acknowledging = named.iter().filter(|(_, it)| !it.acknowledgement_batches.is_empty());

@@ -2,7 +2,7 @@
 //!
 //! * [`queues`] let few costly requests run at once.
 //! * `grants` divide the bytes of a Fetch among its partitions.
-//! * [`usage`] meters the quotas.
+//! * [`usage`] meters the quotas, and `shard_usage` collects the charges of one shard.
 //! * [`Pools`] bound the connections, producers and coordinator state of the whole broker.
 //! * [`fetch_session`] keeps the table of incremental fetch sessions within its size, and [`share_session`] that of share groups.
 
@@ -19,6 +19,7 @@ pub mod fetch_session;
 pub(crate) mod grants;
 pub mod queues;
 pub mod replica_rates;
+pub(crate) mod shard_usage;
 pub mod share_session;
 pub mod usage;
 

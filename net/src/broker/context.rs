@@ -21,11 +21,12 @@ use engine::time::{Clock, Instant};
 use engine::wait::{Gate, Watch};
 use futures_lite::future;
 
+use crate::broker::admission::shard_usage::ShardUsage;
 use crate::broker::log_dirs::Stores;
 use crate::broker::options::Options;
 use crate::broker::placement::Placement;
 use crate::broker::queues::{Place, Queues, Work};
-use crate::broker::usage::Meter;
+use crate::broker::usage::{Ledger, Meter};
 use crate::config::dynamic::Dynamic;
 use crate::config::topic as topic_config;
 use crate::env::NetEnv;
@@ -93,7 +94,7 @@ pub struct ShardContext<E: NetEnv> {
     /// The shard's number, of `count`.
     pub(crate) index: usize,
     pub(crate) count: usize,
-    placement: Placement,
+    placement: Arc<Placement>,
     pub(crate) options: Arc<Options>,
     pub(crate) phase: Phase,
     pub(crate) metadata: MetadataView,
@@ -101,6 +102,8 @@ pub struct ShardContext<E: NetEnv> {
     pub(crate) stores: Stores<E>,
     /// The permits for costly work.
     pub(crate) queues: Queues,
+    /// Its clients' charges to their quotas.
+    pub(crate) usage: Rc<ShardUsage<E>>,
     /// The `request_percentage` that pays for the present poll: see [`ShardContext::metered`].
     pub(crate) meter: Cell<Option<Meter>>,
     /// The state of higher modules: [`ShardContext::state`].
@@ -121,7 +124,8 @@ impl<E: NetEnv> ShardContext<E> {
             env: env.clone(),
             index,
             count,
-            placement: Placement::new(count),
+            placement: Placement::shared(count),
+            usage: ShardUsage::new(env, options.usage.clone(), count > 1),
             options,
             phase: Phase::default(),
             metadata: MetadataView {
@@ -294,7 +298,7 @@ impl<E: NetEnv> ShardContext<E> {
             let (begun, outer) = (self.env().now(), self.meter.replace(Some(meter)));
             let polled = work.as_mut().poll(cx);
             self.meter.set(outer);
-            self.options().usage.charge_time(meter, self.env().now().since(begun), begun);
+            self.usage.charge_time(meter, self.env().now().since(begun), begun);
             polled
         })
         .await

@@ -1,8 +1,8 @@
 //! The operator's settings, and the values that the shards derive from them.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordinator::cluster::{ClusterId, DirectoryId, Incarnation};
@@ -19,11 +19,11 @@ use security::Security;
 
 use crate::broker::admission::Pools;
 use crate::broker::admission::replica_rates::Throttle;
-use crate::broker::admission::share_session::ShareSessions;
+use crate::broker::admission::share_session::SessionTable;
 use crate::broker::log_dirs::{LogDir, LogDirs};
 use crate::broker::usage::Usage;
 use crate::config::store::StoreConfig;
-use crate::config::{BrokerConfig, Resolved, Shown};
+use crate::config::{BrokerConfig, Resolved, Shown, Source};
 use crate::limits::sizing::Sizing;
 use crate::metrics::Metrics;
 
@@ -79,7 +79,7 @@ pub struct Options {
     /// The connections, producers and coordinator state of all shards.
     pub pools: Arc<Pools>,
     /// The sessions of share group members, on all shards.
-    pub share_sessions: Arc<Mutex<ShareSessions>>,
+    pub share_sessions: Arc<SessionTable>,
     /// All of the operator's settings.
     pub broker: BrokerConfig,
     /// The same with names and sources, as DescribeConfigs shows it.
@@ -119,12 +119,19 @@ impl Options {
         let mut settings = resolved.described();
         let mut broker = resolved.config;
         let sizing = Sizing::new(&broker, shards, descriptors());
+        sizing.fit(&mut broker, &settings);
         broker.shard_queued_bytes_max = sizing.request_bytes;
         broker.engine.decompressed_bytes_max = sizing.decompressed_bytes as u64;
         let cache_bytes = sizing.cache_bytes(&broker, &StoreConfig::of(&settings));
         for shown in &mut settings {
-            let of_cache = (shown.name == "log.cache.bytes").then_some(cache_bytes);
-            if let Some(value) = sizing.value_of(shown.name).or(of_cache) {
+            let value = match shown.name {
+                "log.cache.bytes" => Some(cache_bytes),
+                _ if shown.source != Source::Default => sizing.value_of(shown.name),
+                "socket.request.max.bytes" => Some(broker.request_bytes_max),
+                "log.cleaner.dedupe.buffer.size" => Some(broker.engine.dedupe_bytes),
+                name => sizing.value_of(name),
+            };
+            if let Some(value) = value {
                 shown.value = Some(value.to_string());
             }
         }
@@ -141,7 +148,10 @@ impl Options {
             requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
             sizing,
             fetch_sessions_max: broker.fetch_sessions_max.div_ceil(shards),
-            journal: journal::Limits::default(),
+            journal: journal::Limits {
+                waiting_bytes_max: sizing.pending_bytes(&broker),
+                ..Default::default()
+            },
             maintain_every: Duration::from_millis(broker.engine.checkpoint_ms),
             retain_every: Duration::from_millis(broker.engine.retention_check_ms),
             compact_every: Duration::from_millis(broker.engine.compaction_check_ms),
@@ -155,7 +165,7 @@ impl Options {
             usage: Arc::default(),
             pools: Arc::new(Pools::new(&sizing)),
             metrics: Arc::new(Metrics::new(shards)),
-            share_sessions: Arc::default(),
+            share_sessions: Arc::new(SessionTable::new(shards)),
             broker,
             settings,
         }

@@ -12,7 +12,11 @@
 //! | others up to 12 | balanced greedily; no table is exact for all strides at once |
 //! | more | about as even as a hash |
 //!
-//! A hash of the topic rotates the table, which spreads small topics.
+//! Each topic rotates the table, which spreads small topics. The controller counts that rotation up, and puts it into the
+//! topic's id. For the ids of earlier releases it is a hash.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use engine::ids::TopicPartition;
 
@@ -52,7 +56,14 @@ impl Load {
 }
 
 impl Placement {
-    pub fn new(shards: usize) -> Placement {
+    /// The table for so many shards. It takes time in the square of their number, so they all get the same one.
+    pub fn shared(shards: usize) -> Arc<Placement> {
+        static TABLES: Mutex<BTreeMap<usize, Arc<Placement>>> = Mutex::new(BTreeMap::new());
+        let mut tables = TABLES.lock().unwrap_or_else(PoisonError::into_inner);
+        tables.entry(shards).or_insert_with(|| Arc::new(Placement::new(shards))).clone()
+    }
+
+    fn new(shards: usize) -> Placement {
         let mut table: Vec<Option<usize>> = vec![None; ROUNDS * 3 * shards];
         for shard in 0..shards {
             let mut load = Load::default();
@@ -87,14 +98,15 @@ impl Placement {
         }
         // FNV-1a. Its high bits mix best.
         let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-        let rotation = (of.topic.bytes().iter().fold(0xcbf2_9ce4_8422_2325, step) >> 33) as usize;
+        let hash = || (of.topic.bytes().iter().fold(0xcbf2_9ce4_8422_2325, step) >> 33) as usize;
+        let rotation = of.topic.rotation().map_or_else(hash, usize::from);
         let index = of.partition.0.cast_unsigned() as usize;
         let repeat = index / self.table.len();
         (self.table[index % self.table.len()] + repeat + rotation) % self.shards
     }
 }
 
-/// The shard, of `count`, that owns a partition. Each call builds the table that a shard keeps.
+/// The shard, of `count`, that owns a partition.
 pub fn owner(of: TopicPartition, count: usize) -> usize {
-    Placement::new(count).owner(of)
+    Placement::shared(count).owner(of)
 }

@@ -46,7 +46,7 @@ pub(super) const MEMORY: Setting = row(
     Values::Number(0, 1 << 46),
     "0",
     "bytes",
-    "The memory that the default limits follow; 0: that of the machine or the cgroup.",
+    "The memory that the default limits add up to; 0: that of the machine or the cgroup.",
     Apply::Number(|config, n| config.limits.memory_bytes = n as usize),
 );
 

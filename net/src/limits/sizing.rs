@@ -1,16 +1,16 @@
 //! The capacities that follow from the machine, and the most memory that a broker takes with them.
 //!
-//! Each large pool gets an eighth of the memory, and connections a quarter. They are ceilings: memory that a
-//! pool does not use is page cache.
+//! The default capacities are shares of the memory that add up to less than all of it ([`Sizing::memory_uses`]). They are
+//! ceilings: memory that a pool does not use is page cache.
 
 use engine::batch::STORED_BYTES_MAX;
 use engine::journal;
 use engine::producers::PRODUCER_BYTES;
 
 use super::pool::reserve_of;
-use crate::config::BrokerConfig;
 use crate::config::connections::UNLIMITED;
 use crate::config::store::StoreConfig;
+use crate::config::{BrokerConfig, Shown, Source};
 use crate::wire::RESPONSE_BYTES_MAX;
 
 /// The memory that is assumed where nothing tells it, as in a simulation.
@@ -25,6 +25,25 @@ pub const FETCH_SESSIONS_BYTES_MAX: usize = 96_000_000;
 const SHARD_CACHE_BYTES_MAX: usize = 1 << 30;
 /// The least cache of a shard in one log directory.
 const STORE_CACHE_BYTES_MIN: usize = 4 << 20;
+/// A shard's limits are at least those of so much memory: with less, usual requests would be refused.
+const SHARD_BYTES_MIN: usize = 128 << 20;
+/// `shards=auto` leaves each shard so much memory, and so much for each log directory.
+const AUTO_SHARD_BYTES: usize = 256 << 20;
+const AUTO_STORE_BYTES: usize = 8 * STORE_CACHE_BYTES_MIN;
+/// The descriptors of one shard that are neither a connection's nor a segment's.
+const DESCRIPTORS_PER_SHARD: usize = 32;
+/// The bytes of a request beside its largest batch.
+const REQUEST_EXTRA_BYTES: usize = 1 << 20;
+
+/// The most shards for which the defaults fit into `memory.bytes`, with room for large requests.
+pub fn shards_max(config: &BrokerConfig) -> usize {
+    let each = AUTO_SHARD_BYTES.max((1 + config.more_dirs.len()) * AUTO_STORE_BYTES);
+    match config.limits.memory_bytes {
+        0 => usize::MAX,
+        // A machine of 8 GiB reports a little less.
+        bytes => ((bytes + bytes / 16) / each).max(1),
+    }
+}
 
 /// The capacities of one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +52,7 @@ pub struct Sizing {
     pub memory_bytes: usize,
     /// The number of shards.
     pub shards: usize,
-    /// The connections that the file descriptors allow.
+    /// The connections that the file descriptors allow, however many logs there are.
     pub connections_max: usize,
     /// The connections that the memory allows as well.
     pub connections_default: usize,
@@ -52,26 +71,33 @@ fn connection_bytes(config: &BrokerConfig) -> usize {
     if has_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES }
 }
 
+/// The connections for which there is memory.
+fn connections_in(memory_bytes: usize, config: &BrokerConfig) -> usize {
+    (memory_bytes / 8 / connection_bytes(config)).max(1)
+}
+
+/// The memory that the limits of one shard follow.
+fn shard_bytes(memory_bytes: usize, shards: usize) -> usize {
+    (memory_bytes / shards).max(SHARD_BYTES_MIN)
+}
+
 impl Sizing {
     /// The capacities for these settings, where the process may open so many files. A setting of 0 follows the memory.
     pub fn new(config: &BrokerConfig, shards: usize, descriptors: usize) -> Sizing {
         let or = |given: usize, automatic: usize| if given == 0 { automatic } else { given };
         let memory_bytes = or(config.limits.memory_bytes, MEMORY_BYTES_ASSUMED);
-        let eighth = memory_bytes / 8;
+        let (sixteenth, of_shard) = (memory_bytes / 16, shard_bytes(memory_bytes, shards));
         // With their reserve and the backlog, connections take 9/16. Logs that are written take 6/16.
         let connections_max = (descriptors / 32 * 15).max(1);
-        let decompressed_bytes = (eighth / shards).clamp(64 << 20, STORED_BYTES_MAX as usize);
+        let decompressed_bytes = (of_shard / 16).min(STORED_BYTES_MAX as usize);
         Sizing {
             memory_bytes,
             shards,
             connections_max,
-            connections_default: (2 * eighth / connection_bytes(config)).clamp(1, connections_max),
-            request_bytes: or(
-                config.shard_queued_bytes_max,
-                (eighth / shards).clamp(32 << 20, 1 << 30),
-            ),
-            producers: or(config.shard_producers_max * shards, eighth / PRODUCER_BYTES),
-            coordinator_bytes: or(config.limits.coordinator_bytes_max, eighth),
+            connections_default: connections_in(memory_bytes, config).min(connections_max),
+            request_bytes: or(config.shard_queued_bytes_max, (of_shard / 16).min(1 << 30)),
+            producers: or(config.shard_producers_max * shards, sixteenth / PRODUCER_BYTES),
+            coordinator_bytes: or(config.limits.coordinator_bytes_max, sixteenth),
             decompressed_bytes: or(config.limits.decompressed_bytes_max, decompressed_bytes),
         }
     }
@@ -82,6 +108,68 @@ impl Sizing {
             true => self.connections_default,
             false => setting.min(self.connections_max),
         }
+    }
+
+    /// The descriptors that it was made for, rounded down.
+    pub fn descriptors(&self) -> usize {
+        self.connections_max / 15 * 32
+    }
+
+    /// The same as [`Sizing::connections`] with all descriptors that the logs of so many `replicas` leave.
+    pub fn connections_beside(
+        &self,
+        config: &BrokerConfig,
+        setting: usize,
+        replicas: usize,
+    ) -> usize {
+        let descriptors = self.descriptors();
+        // New replicas can always be written, in turns. A 16th is for reading, and another for journals, peers and the backlog.
+        let written = replicas.saturating_mul(2).clamp(descriptors / 32, descriptors / 8 * 3);
+        let left = descriptors - descriptors / 8 - written;
+        // The reserve comes on top. A low limit has nothing to spare for the files that any broker needs.
+        let most = (left / 9 * 8)
+            .saturating_sub(DESCRIPTORS_PER_SHARD * self.shards)
+            .max(self.connections_max);
+        match setting == UNLIMITED as usize {
+            true => connections_in(self.memory_bytes, config).min(most),
+            false => setting.min(most),
+        }
+    }
+
+    /// Lowers Kafka's defaults of the largest request and of compaction's key map where they would not fit. A value that
+    /// is among the given `settings` stays.
+    pub fn fit(&self, config: &mut BrokerConfig, settings: &[Shown]) {
+        let is_default =
+            |name| !settings.iter().any(|it| it.name == name && it.source != Source::Default);
+        if is_default("socket.request.max.bytes") {
+            let batch = config.log.text("max.message.bytes").and_then(|it| it.trim().parse().ok());
+            let needed = batch.unwrap_or(0_usize) + REQUEST_EXTRA_BYTES;
+            config.request_bytes_max =
+                config.request_bytes_max.min(needed.max(self.shard_bytes() / 16));
+        }
+        if is_default("log.cleaner.dedupe.buffer.size") {
+            config.engine.dedupe_bytes = config.engine.dedupe_bytes.min(self.memory_bytes / 64);
+        }
+    }
+
+    fn shard_bytes(&self) -> usize {
+        shard_bytes(self.memory_bytes, self.shards)
+    }
+
+    /// The longest response that a shard builds in its memory. Records are not copied into one.
+    pub fn response_bytes(&self) -> usize {
+        RESPONSE_BYTES_MAX.min(self.shard_bytes() / 16)
+    }
+
+    /// The memory of one shard's fetch sessions.
+    pub fn fetch_sessions_bytes(&self) -> usize {
+        FETCH_SESSIONS_BYTES_MAX.min(self.shard_bytes() / 32)
+    }
+
+    /// The batches that may wait for one journal before producers do.
+    pub fn pending_bytes(&self, config: &BrokerConfig) -> usize {
+        let share = self.shard_bytes() / 32 / (1 + config.more_dirs.len());
+        journal::Limits::default().waiting_bytes_max.min(share.max(1 << 20))
     }
 
     /// The cache of all shards and log directories.
@@ -120,19 +208,19 @@ impl Sizing {
     /// The same without the cache.
     pub fn worst_case(&self, config: &BrokerConfig) -> [(&'static str, usize); 8] {
         let with_reserve = |capacity: usize| capacity + reserve_of(capacity);
-        let connections = with_reserve(self.connections(config.connections.max));
+        let connections = with_reserve(self.connections_beside(config, config.connections.max, 0));
         // Responses stop at twice the capacity. One request and one response may exceed that.
         let requests = self.request_bytes
             + with_reserve(self.request_bytes)
             + config.request_bytes_max
-            + RESPONSE_BYTES_MAX;
+            + self.response_bytes();
         let journals = self.shards * (1 + config.more_dirs.len());
         [
             ("connections", connections * connection_bytes(config)),
             ("requests and responses", self.shards * requests),
-            ("fetch sessions", self.shards * FETCH_SESSIONS_BYTES_MAX),
+            ("fetch sessions", self.shards * self.fetch_sessions_bytes()),
             ("decompressed batches", self.shards * 2 * self.decompressed_bytes),
-            ("pending writes", journals * 2 * journal::Limits::default().waiting_bytes_max),
+            ("pending writes", journals * 2 * self.pending_bytes(config)),
             ("idempotent producers", with_reserve(self.producers) * PRODUCER_BYTES),
             ("groups and transactions", with_reserve(self.coordinator_bytes)),
             ("compaction", 3 * config.engine.dedupe_bytes),
@@ -148,12 +236,44 @@ fn capacities_follow_the_machine_unless_they_are_set() {
         Sizing::new(&config, shards, descriptors)
     };
     let (small, large) = (on(1, 1, 524_288), on(64, 16, 20_000));
-    assert_eq!([small.request_bytes, large.request_bytes], [128 << 20, 512 << 20]);
-    assert_eq!([small.connections_default, large.connections_default], [8_192, 9_375]);
+    assert_eq!([small.request_bytes, large.request_bytes], [64 << 20, 256 << 20]);
+    assert_eq!([small.connections_default, large.connections_default], [4_096, 9_375]);
     assert_eq!([small.connections(50_000), large.connections(50_000)], [50_000, 9_375]);
-    assert!((380_000..450_000).contains(&small.producers), "{}", small.producers);
+    assert!((190_000..225_000).contains(&small.producers), "{}", small.producers);
     let caches = [small, large].map(|it| it.cache_bytes(&config, &StoreConfig::of(&[])));
     assert_eq!(caches, [128 << 20, 8 << 30]);
     config.shard_producers_max = 1_000;
     assert_eq!(Sizing::new(&config, 4, 1_024).producers, 4_000);
+}
+
+#[test]
+fn from_512_mib_on_the_defaults_fit_into_the_memory() {
+    for mib in [512, 600, 1_024, 2_000, 8_000, 23_000, 128 << 10, 1 << 20] {
+        for (cores, dirs) in
+            [1, 2, 16, 256].into_iter().flat_map(|it| (1..=12).map(move |dirs| (it, dirs)))
+        {
+            let mut config = BrokerConfig::default();
+            (config.limits.memory_bytes, config.more_dirs) =
+                (mib << 20, vec!["/d".into(); dirs - 1]);
+            let most = if dirs == 1 { (mib << 20) / SHARD_BYTES_MIN } else { shards_max(&config) };
+            let sizing = Sizing::new(&config, most.min(cores), 1 << 30);
+            sizing.fit(&mut config, &[]);
+            let all: usize =
+                sizing.memory_uses(&config, &StoreConfig::of(&[])).iter().map(|it| it.1).sum();
+            assert!(
+                all <= mib << 20,
+                "{} MiB of {mib}, {cores} cores, {dirs} directories",
+                all >> 20
+            );
+        }
+    }
+}
+
+#[test]
+fn connections_get_the_descriptors_that_logs_do_not_need() {
+    let mut config = BrokerConfig::default();
+    config.limits.memory_bytes = 64 << 30;
+    let sizing = Sizing::new(&config, 2, 20_000);
+    let beside = |replicas| sizing.connections_beside(&config, UNLIMITED as usize, replicas);
+    assert_eq!([0, 1_000, 50_000].map(beside), [14_936, 13_712, 9_375]);
 }

@@ -59,7 +59,7 @@ pub static LIMITS: [Row; 15] = [
         name: "connections",
         subject: "connections of a broker",
         setting: Some("max.connections"),
-        default: "1/4 of the memory at 32 KiB each, 100 KiB with TLS; never over 15/32 of the file descriptors, because logs need the rest",
+        default: "1/8 of the memory at 32 KiB each, 100 KiB with TLS; never over the file descriptors that logs leave: about 3/4 with few replicas, and 15/32 at least",
         effect: "new connections wait",
     },
     Row {
@@ -75,7 +75,7 @@ pub static LIMITS: [Row; 15] = [
         name: "request-memory",
         subject: "memory of requests and responses, per shard",
         setting: Some("shard.queued.bytes.max"),
-        default: "1/8 of the memory over all shards; 32 MiB to 1 GiB",
+        default: "1/16 of the memory per shard; 8 MiB to 1 GiB",
         effect: "large requests arrive one at a time, and Fetch responses shrink",
     },
     Row {
@@ -91,7 +91,7 @@ pub static LIMITS: [Row; 15] = [
         name: "producers",
         subject: "idempotent producers of a broker, counted once for each replica that they wrote to",
         setting: Some("shard.producers.max"),
-        default: "1/8 of the memory: about 400,000 per GiB",
+        default: "1/16 of the memory: about 200,000 per GiB",
         effect: "new producers get `POLICY_VIOLATION` until others expire",
     },
     Row {
@@ -107,7 +107,7 @@ pub static LIMITS: [Row; 15] = [
         name: "coordinator-state",
         subject: "memory of groups, offsets and transactional ids, per broker",
         setting: Some("coordinator.state.bytes.max"),
-        default: "1/8 of the memory: about 400,000 transactional ids or 700,000 offsets per GiB",
+        default: "1/16 of the memory: about 200,000 transactional ids or 350,000 offsets per GiB",
         effect: "new state gets `POLICY_VIOLATION`, and members keep what they have",
     },
     Row {
@@ -139,7 +139,7 @@ pub static LIMITS: [Row; 15] = [
         name: "decompressed-batch",
         subject: "size of a decompressed batch",
         setting: Some("batch.decompressed.bytes.max"),
-        default: "1/8 of the memory per shard, because recompression holds it whole; 64 to 256 MiB",
+        default: "1/16 of the memory per shard, because recompression holds it whole; 8 to 256 MiB",
         effect: "the batch gets `MESSAGE_TOO_LARGE`",
     },
     Row {

@@ -9,6 +9,7 @@ use engine::env::real::{RealEnv, Runtime, ShardOptions, Shards, StartError, star
 use super::checks::{self, Failed, Note};
 use super::resolve;
 use crate::config::BrokerConfig;
+use crate::limits::sizing::shards_max;
 
 /// The shards of a broker with these settings, on this machine.
 pub fn count(config: &BrokerConfig) -> usize {
@@ -20,8 +21,10 @@ fn count_for(config: &BrokerConfig, cores: usize) -> usize {
     match config.shards {
         Some(count) => count.get(),
         // Its clients run on this machine, and need the other half.
-        None if config.listeners.iter().all(|it| is_loopback(&it.host)) => cores.div_ceil(2),
-        None => cores,
+        None if config.listeners.iter().all(|it| is_loopback(&it.host)) => {
+            cores.div_ceil(2).min(shards_max(config))
+        }
+        None => cores.min(shards_max(config)),
     }
 }
 
@@ -91,6 +94,8 @@ fn a_broker_for_other_machines_takes_all_cores() {
         config.listeners[0].host = host.into();
         assert_eq!(count_for(&config, 8), shards, "{host:?}");
     }
+    config.limits.memory_bytes = 512 << 20;
+    assert_eq!(count_for(&config, 8), 2);
     config.shards = NonZeroUsize::new(3);
     assert_eq!(count_for(&config, 8), 3);
 }

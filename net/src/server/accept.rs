@@ -47,6 +47,13 @@ struct Acceptor<E: NetEnv> {
     queued: Watch,
 }
 
+/// The most connections of clients, by the present `max.connections` and this broker's replicas.
+fn connections_max<E: NetEnv>(shard: &Shard<E>) -> usize {
+    let options = shard.options();
+    let replicas = shard.image().cluster().usage().replicas_of(options.me);
+    options.sizing.connections_beside(&options.broker, shard.dynamic().connections.max, replicas)
+}
+
 /// Serves the listener `name` on one shard, until the shard stops.
 pub(crate) async fn run<E: NetEnv>(shard: Shard<E>, listener: E::Listener, name: String) {
     let options = shard.options();
@@ -83,7 +90,7 @@ impl<E: NetEnv> Acceptor<E> {
 
     /// The most connections of clients, by the present `max.connections`.
     fn connections_max(&self) -> usize {
-        self.shard.options().sizing.connections(self.shard.dynamic().connections.max)
+        connections_max(&self.shard)
     }
 
     fn on_peer(&self, stream: E::Stream) {
@@ -204,7 +211,7 @@ pub(super) fn admit_on_peer_listener<E: NetEnv>(
     let (options, limits) = (shard.options(), &shard.dynamic().connections);
     let is_only_listener = options.broker.listeners.len() == 1;
     let delay = admit(shard, peer)?;
-    options.pools.clients.set_capacity(options.sizing.connections(limits.max));
+    options.pools.clients.set_capacity(connections_max(shard));
     if options.pools.has_room_for(peer.ip()) {
         counted.set(Some(options.pools.connect_client(peer.ip())));
     } else if is_only_listener {

@@ -22,6 +22,7 @@ use crate::broker::queues::Handshakes;
 use crate::broker::shard::Shard;
 use crate::env::{NetEnv, Stream};
 use crate::limits::Limit;
+use crate::limits::pool::reserve_of;
 
 impl<E: NetEnv> Shard<E> {
     pub(crate) fn connections(&self) -> &Connections<E> {
@@ -225,6 +226,7 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
             let (metrics, clients) = (&shard.options().metrics, &shard.options().pools.clients);
             metrics.limits.set_usage(Limit::Connections, clients.held(), clients.capacity());
         }
+        leave_descriptors(&shard);
         // Memory that other shards free wakes no waiter.
         budget.look_again();
         shard.partitions().peers.close_idle(shard.env().now());
@@ -233,6 +235,18 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
             tracing::warn!(untold, "more connections were closed because of client errors");
         }
     }
+}
+
+/// Logs that were created after the connections had taken their descriptors must share fewer open files.
+fn leave_descriptors<E: NetEnv>(shard: &Shard<E>) {
+    let (options, dirs) = (shard.options(), shard.stores.dirs.all.len());
+    let (all, held) = (options.sizing.descriptors(), options.pools.clients.held());
+    let left =
+        match held > options.sizing.connections_max + reserve_of(options.sizing.connections_max) {
+            true => (all - all / 8).saturating_sub(held) / shard.count / dirs,
+            false => usize::MAX,
+        };
+    (0..dirs).for_each(|at| shard.stores.shared(at).limit_written_files(left));
 }
 
 /// Frees memory for waiting connections: closes stalled ones, the largest first, until half of the budget is free.

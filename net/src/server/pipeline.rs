@@ -267,7 +267,7 @@ impl<E: NetEnv> Connection<E> {
         client: &Client,
         bytes: usize,
     ) -> Result<Quotas, End> {
-        let (env, options) = (self.shard.env(), self.shard.options());
+        let env = self.shard.env();
         let current = || {
             let policy = Policy::of(&self.shard);
             RequestContext::new(header, client, &policy, self.times.asked.get()).quotas()
@@ -281,7 +281,7 @@ impl<E: NetEnv> Connection<E> {
             // Those ahead are charged only when they run, so a pipeline of them would pass for free.
             self.answered.reach(self.started.value()).await.map_err(|_| End::Closed)?;
         }
-        let until = env.now().after(quotas.delay(&options.usage, env.now()));
+        let until = env.now().after(quotas.delay(&*self.shard.usage, env.now()));
         while env.now() < until && current() == quotas && self.shard.phase.stopping.value() == 0 {
             if self.is_ended.get()
                 || self.left.value() > 0 && until.since(env.now()) > ORPHAN_DELAY_MAX
@@ -293,7 +293,7 @@ impl<E: NetEnv> Connection<E> {
         }
         self.times.arrived(env.now());
         let quotas = current();
-        quotas.charge(&options.usage, Kind::Produce, bytes, env.now());
+        quotas.charge(&*self.shard.usage, Kind::Produce, bytes, env.now());
         Ok(quotas)
     }
 
@@ -492,7 +492,7 @@ impl<E: NetEnv> Connection<E> {
         let context = RequestContext::new(header, client, &policy, env.now());
         loop {
             let place = self.enter(client, Work::Decide).await?;
-            let delay = context.quotas().without_time().delay(&shard.options().usage, env.now());
+            let delay = context.quotas().without_time().delay(&*shard.options().usage, env.now());
             if delay.is_zero() {
                 return Ok(place);
             }
@@ -507,9 +507,13 @@ impl<E: NetEnv> Connection<E> {
 
     /// Charges the bytes of a Fetch response, and tells the client how long to pause.
     fn seal(&self, mut response: Outgoing, quotas: &Quotas, now: Instant) -> Outgoing {
-        let usage = &self.shard.options().usage;
+        let usage = &*self.shard.usage;
         quotas.charge(usage, Kind::Fetch, response.len(), now);
-        response.set_throttle_time(quotas.throttle_time(usage, now));
+        let pause = match quotas.is_of_mutations() {
+            true => quotas.throttle_time(&*self.shard.options().usage, now),
+            false => Duration::ZERO,
+        };
+        response.set_throttle_time(pause.max(quotas.throttle_time(usage, now)));
         response
     }
 

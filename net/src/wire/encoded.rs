@@ -46,8 +46,11 @@ pub enum Part<'e> {
 
 /// The header in front of a body.
 enum Head<'h> {
-    Request { client_id: Option<&'h str> },
-    Response,
+    Request {
+        client_id: Option<&'h str>,
+    },
+    /// With the most bytes that it may take of memory.
+    Response(usize),
 }
 
 impl Encoded {
@@ -60,7 +63,10 @@ impl Encoded {
         let version = M::version(version).expect("the caller chose a version that is spoken");
         let mut measure = Measure { total: FRAME_LEN_BYTES, ..Measure::default() };
         write(message, version, correlation_id, head, &mut measure);
-        if matches!(head, Head::Response) && measure.total > RESPONSE_BYTES_MAX {
+        if let Head::Response(memory_max) = *head
+            && (measure.total > RESPONSE_BYTES_MAX
+                || measure.total - measure.elsewhere > memory_max)
+        {
             return Encoded {
                 bytes: Vec::new(),
                 cuts: Vec::new(),
@@ -165,7 +171,7 @@ fn write<'a, S: Sink>(
         Head::Request { client_id } => {
             write_request_header(sink, key(message), version, correlation_id, client_id);
         }
-        Head::Response => write_response_header(sink, key(message), version, correlation_id),
+        Head::Response(_) => write_response_header(sink, key(message), version, correlation_id),
     }
     message.write(sink, version);
 }
@@ -274,7 +280,17 @@ pub fn encode_response<'a>(
     version: i16,
     correlation_id: i32,
 ) -> Encoded {
-    Encoded::new(response, version, correlation_id, &Head::Response)
+    encode_response_within(response, version, correlation_id, RESPONSE_BYTES_MAX)
+}
+
+/// The same, but a response that would take more than `memory_max` bytes is [too large](Encoded::is_too_large).
+pub(crate) fn encode_response_within<'a>(
+    response: &impl Message<'a>,
+    version: i16,
+    correlation_id: i32,
+    memory_max: usize,
+) -> Encoded {
+    Encoded::new(response, version, correlation_id, &Head::Response(memory_max))
 }
 
 /// Decodes a response frame (without its 4-byte length): the correlation id and the message.

@@ -37,10 +37,12 @@ fn a_host_that_exceeds_a_shared_quota_delays_only_itself() {
         let (on, modest) = (greedy.connect().await, other.connect().await);
         create(&on, 1, &[]).await;
         limit_bytes(&on).await;
+        let begun = greedy.now();
         write(&greedy, &on, 900_000).await;
         for _ in 0..20 {
             assert_eq!(write(&other, &modest, 100).await.as_secs(), 0);
         }
-        assert_eq!(write(&greedy, &on, 100).await.as_secs(), 89);
+        write(&greedy, &on, 100).await;
+        assert_eq!(greedy.now().since(begun).as_secs(), 89);
     });
 }

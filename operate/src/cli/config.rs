@@ -120,21 +120,28 @@ impl Line {
 
 /// The limits of a broker on this machine, and its worst-case memory.
 fn memory(resolved: Resolved) -> String {
-    let store = StoreConfig::of(&Vec::from_iter(resolved.shown()));
+    let settings = Vec::from_iter(resolved.shown());
+    let store = StoreConfig::of(&settings);
     let mut config = resolved.config;
     process::memory::detect(&mut config);
     let sizing =
         Sizing::new(&config, process::shards::count(&config), process::memory::descriptors());
+    sizing.fit(&mut config, &settings);
     let bytes = |count: usize| units::bytes(count as u64);
     let limits = [
         ("memory.bytes", bytes(sizing.memory_bytes)),
         ("shards", units::count(sizing.shards)),
         ("log.cache.bytes", bytes(sizing.cache_bytes(&config, &store))),
-        ("max.connections", units::count(sizing.connections(config.connections.max))),
+        (
+            "max.connections",
+            units::count(sizing.connections_beside(&config, config.connections.max, 0)),
+        ),
+        ("socket.request.max.bytes", bytes(config.request_bytes_max)),
         ("shard.queued.bytes.max", bytes(sizing.request_bytes)),
         ("shard.producers.max", units::count(sizing.producers / sizing.shards)),
         ("coordinator.state.bytes.max", bytes(sizing.coordinator_bytes)),
         ("batch.decompressed.bytes.max", bytes(sizing.decompressed_bytes)),
+        ("log.cleaner.dedupe.buffer.size", bytes(config.engine.dedupe_bytes)),
     ];
     let uses = sizing.memory_uses(&config, &store);
     let total = ("all at once", uses.iter().map(|it| it.1).sum());

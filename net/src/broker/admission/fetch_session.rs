@@ -88,6 +88,7 @@ pub struct Session {
 pub struct Sessions {
     sessions: BTreeMap<i32, Session>,
     sessions_max: usize,
+    bytes_max: usize,
     /// Memory that all sessions take.
     bytes: usize,
     /// From when a session that is in use may be evicted again.
@@ -134,7 +135,19 @@ impl Plan {
 impl Sessions {
     /// An empty table for at most `sessions_max`.
     pub fn new(sessions_max: usize) -> Sessions {
-        Sessions { sessions: BTreeMap::new(), sessions_max, bytes: 0, evicts_at: Instant::ZERO }
+        let bytes_max = SESSIONS_BYTES_MAX;
+        Sessions {
+            sessions: BTreeMap::new(),
+            sessions_max,
+            bytes: 0,
+            bytes_max,
+            evicts_at: Instant::ZERO,
+        }
+    }
+
+    /// The same table with less memory.
+    pub(crate) fn within(self, bytes_max: usize) -> Sessions {
+        Sessions { bytes_max, ..self }
     }
 
     /// How many there are.
@@ -220,7 +233,7 @@ impl Sessions {
             }
             let is_full = session.partitions.len() >= SESSION_PARTITIONS_MAX;
             let bytes = bytes_of(key);
-            if is_full || self.bytes + bytes > SESSIONS_BYTES_MAX {
+            if is_full || self.bytes + bytes > self.bytes_max {
                 self.take(id);
                 return Err(SessionError::Unknown(id));
             }
@@ -251,7 +264,7 @@ impl Sessions {
     }
 
     fn has_room(&self, bytes: usize) -> bool {
-        self.sessions.len() < self.sessions_max && self.bytes + bytes <= SESSIONS_BYTES_MAX
+        self.sessions.len() < self.sessions_max && self.bytes + bytes <= self.bytes_max
     }
 
     /// The session that has to go for a new one of `bytes`, if any.
@@ -268,7 +281,7 @@ impl Sessions {
             return None;
         }
         // A place counts as its share of the memory.
-        let weight = |bytes| bytes + SESSIONS_BYTES_MAX / self.sessions_max;
+        let weight = |bytes| bytes + self.bytes_max / self.sessions_max;
         let mut held = BTreeMap::<_, usize>::from([(tenant, weight(bytes))]);
         for session in self.sessions.values() {
             *held.entry(session.tenant).or_default() += weight(session.bytes);

@@ -1,16 +1,22 @@
 //! Share sessions (KIP-932): the partitions that a member of a share group fetches from this broker, and the order
 //! of its requests. A session ends with the connection that opened it.
 //!
-//! All shards use one table: its limit is the broker's, and a connection may move to another shard.
+//! All shards use one table: its limit is the broker's, and a connection may move to another shard. The table has many
+//! parts with a lock each, so that two shards seldom want the same one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use engine::ids::TopicPartition;
 use engine::mutants::is_active;
 
 use crate::wire::ErrorCode;
+
+/// The parts of a table for each shard that uses it.
+const PARTS_PER_SHARD: usize = 4;
 
 /// One bug of sessions. A test switches it on with [`engine::mutants::with`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,9 +59,41 @@ impl ShareSession {
     }
 }
 
-/// The sessions of a broker.
+/// The sessions of a broker, in parts by member.
+#[derive(Debug)]
+pub struct SessionTable {
+    parts: Vec<Mutex<ShareSessions>>,
+    count: Arc<AtomicUsize>,
+}
+
+impl SessionTable {
+    /// An empty table for so many shards.
+    pub fn new(shards: usize) -> SessionTable {
+        let count = Arc::<AtomicUsize>::default();
+        let part =
+            |_| Mutex::new(ShareSessions { count: count.clone(), ..ShareSessions::default() });
+        SessionTable { parts: (0..shards * PARTS_PER_SHARD).map(part).collect(), count }
+    }
+
+    /// The part for a member's session.
+    pub fn of(&self, key: &MemberKey) -> MutexGuard<'_, ShareSessions> {
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&key.member) as usize;
+        self.parts[hash % self.parts.len()].lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends the sessions of a closed connection, and returns their members.
+    pub fn on_disconnect(&self, peer: SocketAddr) -> Vec<MemberKey> {
+        let parts = self.parts.iter().take_while(|_| self.count.load(Ordering::Relaxed) > 0);
+        let parts = parts.map(|part| part.lock().unwrap_or_else(PoisonError::into_inner));
+        parts.flat_map(|mut part| part.on_disconnect(peer)).collect()
+    }
+}
+
+/// Some sessions of a broker.
 #[derive(Debug, Default)]
 pub struct ShareSessions {
+    /// The sessions of all parts of its table.
+    count: Arc<AtomicUsize>,
     by_member: BTreeMap<MemberKey, ShareSession>,
     by_peer: BTreeMap<SocketAddr, BTreeSet<MemberKey>>,
     /// The number of sessions so far. A member that often opens a new one must not always begin with one partition.
@@ -76,9 +114,9 @@ impl ShareSessions {
         max: usize,
     ) -> Result<&mut ShareSession, ErrorCode> {
         self.close(key);
-        if self.by_member.len() >= max {
-            return Err(ErrorCode::ShareSessionLimitReached);
-        }
+        let one_more = |count| (count < max).then_some(count + 1);
+        let counted = self.count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
+        counted.map_err(|_| ErrorCode::ShareSessionLimitReached)?;
         self.by_peer.entry(peer).or_default().insert(key.clone());
         let session = ShareSession {
             peer,
@@ -108,6 +146,7 @@ impl ShareSessions {
     /// Ends the member's session, if it has one.
     pub fn close(&mut self, key: &MemberKey) {
         let Some(ShareSession { peer, .. }) = self.by_member.remove(key) else { return };
+        self.count.fetch_sub(1, Ordering::Relaxed);
         let keys = self.by_peer.get_mut(&peer).expect("each session is in both maps");
         keys.remove(key);
         if keys.is_empty() {
@@ -119,6 +158,7 @@ impl ShareSessions {
     pub fn on_disconnect(&mut self, peer: SocketAddr) -> BTreeSet<MemberKey> {
         let keys = self.by_peer.remove(&peer).unwrap_or_default();
         keys.iter().for_each(|key| _ = self.by_member.remove(key));
+        self.count.fetch_sub(keys.len(), Ordering::Relaxed);
         keys
     }
 }
@@ -137,4 +177,16 @@ fn a_session_keeps_its_order_and_ends_with_the_connection_that_opened_it() {
     all.open(&a, new, 1).unwrap();
     assert!(all.on_disconnect(old).is_empty());
     assert_eq!((all.on_disconnect(new), all.count()), (BTreeSet::from([a]), 0));
+}
+
+#[test]
+fn the_limit_is_that_of_all_parts() {
+    let (table, peer) = (SessionTable::new(4), SocketAddr::from(([127, 0, 0, 1], 1)));
+    let open = |number: u32| {
+        let key = MemberKey { group: "g".into(), member: number.to_string().into() };
+        table.of(&key).open(&key, peer, 10).is_ok()
+    };
+    assert_eq!((0..20).filter(|it| open(*it)).count(), 10);
+    assert_eq!(table.on_disconnect(peer).len(), 10);
+    assert!(open(19));
 }

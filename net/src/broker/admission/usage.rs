@@ -1,7 +1,7 @@
 //! How much of their quotas clients have used.
 //!
-//! A quota holds for the whole broker, so all shards share these counters behind a lock. Only a request
-//! that has a quota takes that lock.
+//! A quota holds for the whole broker, so all shards share these counters behind a lock. Requests for records
+//! do not take it: they charge their [shard](super::shard_usage).
 //!
 //! A counter is the time at which all charges so far are paid off at the quota's rate (the generic cell
 //! rate algorithm, ITU-T I.371). Kafka averages over eleven windows of a second instead, which lets a
@@ -47,6 +47,21 @@ impl Meter {
         Meter { key, group: key, tenant: 0, per_second, burst }
     }
 
+    /// Tells it from all other meters, and from itself as another tenant uses it.
+    pub(super) fn id(self) -> (u64, u64) {
+        (self.key, self.tenant)
+    }
+
+    /// The time in which so many units are paid off.
+    pub(super) fn cost(self, units: f64) -> Duration {
+        Duration::try_from_secs_f64(units / self.per_second).unwrap_or(Duration::MAX)
+    }
+
+    /// The pause of a client who needs so long to pay.
+    pub(super) fn pause(self, debt: Duration) -> Duration {
+        debt.saturating_sub(self.burst)
+    }
+
     /// Its owner is one of any number that `group` can invent. Only that group pays for doing so.
     pub fn among(self, group: impl Hash) -> Meter {
         Meter { group: key(group, self.per_second), ..self }
@@ -62,6 +77,23 @@ fn key(owner: impl Hash, per_second: f64) -> u64 {
     let mut hasher = DefaultHasher::new();
     (owner, per_second.to_bits()).hash(&mut hasher);
     hasher.finish()
+}
+
+/// Takes charges to quotas.
+pub trait Ledger {
+    /// Charges `units`, which may be zero. Returns how long the client then has to pause.
+    fn charge(&self, meter: Meter, units: f64, now: Instant) -> Duration;
+
+    /// Charges a shard's time to a `request_percentage`, whose unit is a hundredth of a second.
+    fn charge_time(&self, meter: Meter, time: Duration, now: Instant) {
+        self.charge(meter, time.as_secs_f64() * 100.0, now);
+    }
+}
+
+impl Ledger for Usage {
+    fn charge(&self, meter: Meter, units: f64, now: Instant) -> Duration {
+        Usage::charge(self, meter, units, now)
+    }
 }
 
 /// The counters of one broker.
@@ -152,6 +184,11 @@ impl Usage {
 
     /// Charges `units`, which may be zero. Returns how long the client then has to pause.
     pub fn charge(&self, meter: Meter, units: f64, now: Instant) -> Duration {
+        meter.pause(self.debt_after(meter, units, now))
+    }
+
+    /// The same, but returns how long the client needs to pay all that it owes.
+    pub(super) fn debt_after(&self, meter: Meter, units: f64, now: Instant) -> Duration {
         let counters = &mut *self.lock();
         // A charge that lay before a sweep would be forgotten by the next one.
         let now = now.max(counters.swept_at);
@@ -163,18 +200,18 @@ impl Usage {
         let mut open = keys.filter(|(key, max)| all.len() < *max || all.contains_key(key));
         let key = open.next().map_or(meter.per_second.to_bits(), |(key, _)| key);
         let counter = all.entry(key).or_default();
-        let cost = Duration::try_from_secs_f64(units / meter.per_second).unwrap_or(Duration::MAX);
+        let cost = meter.cost(units);
         debts.pay(key, counter, now);
         counter.paid_at = counter.seen_at.max(counter.paid_at).after(cost);
         let own = (key, meter.tenant);
         let has_own = debts.levels.len() < DEBTS_MAX || debts.levels.contains_key(&own);
         let time = debts.add(if has_own { own } else { (key, 0) }, counter, cost);
-        time.min(counter.paid_at.since(counter.seen_at)).saturating_sub(meter.burst)
+        time.min(counter.paid_at.since(counter.seen_at))
     }
 
     /// Charges a shard's time to a `request_percentage`, whose unit is a hundredth of a second.
     pub fn charge_time(&self, meter: Meter, time: Duration, now: Instant) {
-        self.charge(meter, time.as_secs_f64() * 100.0, now);
+        Ledger::charge_time(self, meter, time, now);
     }
 }
 

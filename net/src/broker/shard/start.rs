@@ -34,7 +34,8 @@ impl<E: NetEnv> Shard<E> {
         on_image: fn(&Shard<E>, &Delta),
         on_role: fn(&Shard<E>, TopicPartition, &Partition<E>),
     ) -> Shard<E> {
-        let sessions = Sessions::new(options.fetch_sessions_max);
+        let sessions =
+            Sessions::new(options.fetch_sessions_max).within(options.sizing.fetch_sessions_bytes());
         let budget = Budget::new(options.broker.shard_queued_bytes_max);
         let cx = Rc::new(ShardContext::new(env, index, count, options));
         let shard = Shard(Rc::new_cyclic(|shard: &Weak<Inner<E>>| {
