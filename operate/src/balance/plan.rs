@@ -10,6 +10,7 @@ use super::layout::{Disk, Layout, Partition, Replica};
 use super::scales::Scales;
 
 mod factor;
+mod successors;
 
 /// Sizes matter less where the average broker holds fewer bytes than this.
 const BYTES_FLOOR: f64 = (64 << 20) as f64;
@@ -56,7 +57,7 @@ impl Plan {
         Plan { after: layout.clone(), before: layout, arriving: BTreeMap::new() }
     }
 
-    /// Spreads replicas, then disks, then leaders of a healthy cluster. A broker or disk within
+    /// Spreads replicas, then disks, leaders and their successors of a healthy cluster. A broker or disk within
     /// `threshold_percent` of the mean causes no move. Drained brokers keep their replicas.
     pub fn balance(layout: Layout, threshold_percent: u32) -> Plan {
         let (mut plan, threshold) = (Plan::new(layout), f64::from(threshold_percent) / 100.0);
@@ -64,6 +65,7 @@ impl Plan {
         plan.spread_replicas(threshold, |id| open.contains(&id));
         open.iter().for_each(|id| plan.spread_disks(*id, threshold));
         plan.spread_leaders(threshold, |_| true);
+        plan.spread_successors(threshold);
         plan
     }
 

@@ -48,6 +48,23 @@ impl Scales {
         *is_beyond |= (0..2).any(|at| (sum[at] - self.mean[at]).abs() > self.threshold + 1e-9);
     }
 
+    /// Books a move that has another purpose, if it takes neither open broker further than half the threshold from the mean.
+    pub fn shift_if_even(&mut self, from: i32, to: i32, amount: f64) -> bool {
+        let weight = self.weight(amount);
+        let stays = |broker, sign: f64| {
+            self.pans.get(&broker).is_some_and(|(sum, _)| {
+                let beyond = |at: usize| sign * (sum[at] - self.mean[at]) + weight[at];
+                (0..2).all(|at| weight[at] == 0.0 || beyond(at) <= self.threshold / 2.0)
+            })
+        };
+        let is_even = stays(from, -1.0) && stays(to, 1.0);
+        if is_even {
+            self.add(to, weight);
+            self.add(from, weight.map(|part| -part));
+        }
+        is_even
+    }
+
     /// Finds the best broker for an item among those `allowed`, and books the move. An item on a broker
     /// that is not open always moves, any other only for a gain. A `direct` move goes from above the
     /// mean to below it.

@@ -293,3 +293,21 @@ fn a_lower_replication_factor_drops_the_replica_that_is_behind() {
     plan.set_replication_factor("t", 2).unwrap();
     assert_eq!(plan.after.partitions[0].brokers(), [0, 2]);
 }
+
+#[test]
+fn a_cluster_whose_racks_were_filled_in_step_gets_even_leaders_and_successors() {
+    let mut layout = brokers(12);
+    layout.brokers.iter_mut().for_each(|(id, it)| it.rack = Some((id % 3).to_string()));
+    (0..360).for_each(|at| add(&mut layout, &[0, 1, 2].map(|rack| at % 4 * 3 + rack), GIB, 0));
+    settle(&mut layout, 0);
+    for leader in 0..12 {
+        let led = Vec::from_iter(layout.partitions.iter().filter(|it| it.leader == Some(leader)));
+        assert!(led.len().abs_diff(30) <= 3 && layout.share(leader).replicas.abs_diff(90) <= 9);
+        let inherits = |heir| led.iter().filter(|it| it.replicas[1].broker == heir).count();
+        assert!(
+            (0..12).all(|heir| inherits(heir) <= 10),
+            "{:?}",
+            Vec::from_iter((0..12).map(inherits))
+        );
+    }
+}
