@@ -13,6 +13,8 @@
 //!
 //! Another one has faults that last until the cluster has healed itself (`sim_cluster/lasting.rs`, `sim_cluster/rot.rs`).
 //!
+//! Thirty brokers lose a rack (`sim_cluster/racks.rs`).
+//!
 //! A single broker is a cluster of one, with a workload of its own (`sim_cluster/single.rs`).
 //!
 //! `scripts/sim --cluster --seed N` shows one seed, one line per event. `SEED` and `SEEDS` choose seeds.
@@ -67,6 +69,8 @@ mod operator;
 mod oracle;
 #[path = "sim_cluster/producer.rs"]
 mod producer;
+#[path = "sim_cluster/racks.rs"]
+mod racks;
 #[path = "sim_cluster/replacements.rs"]
 mod replacements;
 #[path = "sim_cluster/rot.rs"]
@@ -128,6 +132,8 @@ pub struct Setup {
     lost_files: bool,
     /// Faults that last until the cluster has healed itself come first, and others only on some seeds. No seed draws that.
     lasting: bool,
+    /// Thirty brokers stand in three racks, and one rack is lost before any other fault. No seed draws that.
+    racks: bool,
     /// A classic member never uses the id that it was given. Faults alone seldom cause that.
     loses_id: bool,
     /// More settings for every node of a cluster.
@@ -278,6 +284,13 @@ fn healing_mutants_are_caught() {
         let how = seeds::catch(mutant, run);
         assert!(how.split(':').next().is_some_and(|it| it.ends_with(invariant)), "{how}");
     }
+}
+
+#[test]
+fn thirty_brokers_get_through_the_loss_of_a_rack() {
+    let runs = run_seeds(Setup { racks: true, ..Setup::default() }, 3, &[]);
+    assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
+    assert_mean(&runs, "elections", 40.0, |run| Some(run.elections));
 }
 
 #[test]

@@ -171,7 +171,11 @@ fn a_directory_that_fails_during_the_start_empties_no_replica() {
 
 /// Asks the first broker to move partition 0.
 pub async fn move_to(world: &World, path: &str) {
-    let topics = [RequestTopic { name: "t", partitions: (&[0]).into() }];
+    move_one(world, 0, path).await;
+}
+
+async fn move_one(world: &World, partition: i32, path: &str) {
+    let topics = [RequestTopic { name: "t", partitions: vec![partition].into() }];
     let dirs = [RequestDir { path, topics: (&topics).into() }];
     let mut link = world.connect(BROKERS[0], super::CLIENTS).await;
     super::call(&mut link, &AlterReplicaLogDirsRequest { dirs: (&dirs).into() }, 2).await;
@@ -185,6 +189,7 @@ fn no_move_arrives_in_a_directory_that_has_failed() {
         let ids = world.create(2).await;
         produce_to_all(&world, &ids, -1, &[7; 500_000]).await;
         move_to(&world, DIRS[0]).await;
+        move_one(&world, 1, DIRS[1]).await;
         assert_eq!(places(&world, &ids), [1, 1]);
         super::set_of_all(&world, "replica.alter.log.dirs.io.max.bytes.per.second", "100000");
         world.sleep(100).await;

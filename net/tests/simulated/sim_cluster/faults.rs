@@ -226,7 +226,8 @@ impl World {
         let days = self.random.between(8, 400) as i64;
         let days = if self.random.chance(2, 3) { days } else { -days };
         self.event(&machine.name(), format_args!("its clock jumps by {days} days"));
-        machine.node.set_wall_skew(days * 86_400_000);
+        // Two wrong clocks that agree would outvote the right one.
+        machine.node.set_wall_skew(days * 86_400_000 + i64::from(machine.id % 10) * 7_200_000);
     }
 
     fn right_clocks(&self) {

@@ -75,6 +75,8 @@ pub struct Numbers {
     pub single: Option<Limits>,
     /// Whether all listeners authenticate and authorize.
     pub is_secure: bool,
+    /// Whether the brokers stand in racks.
+    pub has_racks: bool,
     /// If set, it decides how many shards, 1 to 4, each life of each broker has.
     pub uneven: Option<u64>,
     /// Settings beyond the usual ones.
@@ -99,6 +101,7 @@ impl Numbers {
             groups,
             single: None,
             is_secure: false,
+            has_racks: false,
             uneven: None,
             settings: &[],
             mutant,
@@ -206,6 +209,9 @@ impl Machine {
         if self.role.serves() {
             settings.push(("inter.broker.listener.name", "REPLICATION".to_owned()));
         }
+        if self.numbers.has_racks {
+            settings.push(("broker.rack", super::racks::rack_of(self.id).to_string()));
+        }
         if self.numbers.is_secure {
             settings.extend(identities::settings());
         }
@@ -282,6 +288,10 @@ impl Machine {
         broker.election_timeout = numbers.election;
         broker.topics.session_timeout = Some(numbers.session);
         broker.topics.snapshot_bytes = numbers.snapshot_bytes;
+        // In one run of three, a broker comes and goes in several steps.
+        if numbers.snapshot_bytes.is_multiple_of(3) || numbers.has_racks {
+            broker.topics.elections_max = 3;
+        }
         broker.replication.lag_max = numbers.lag_max;
         // A few, so that they are made soon: some of a run's copies share one, some do not.
         broker.offsets_topic.partitions = 2;

@@ -136,6 +136,7 @@ pub struct World {
     faults: RefCell<String>,
     loses_files: bool,
     has_lasting_faults: bool,
+    loses_rack: bool,
     pub has_setbacks: bool,
     pub sim: Sim,
 }
@@ -190,7 +191,7 @@ impl World {
         let mut numbers = Numbers::draw(&random, groups.clone(), setup.mutant);
         numbers.uneven = setup.uneven.then(|| random.below(u64::MAX));
         numbers.single = setup.is_single.then(|| Limits::draw(&random));
-        numbers.is_secure = is_secure;
+        (numbers.is_secure, numbers.has_racks) = (is_secure, setup.racks);
         numbers.settings = setup.settings;
         if setup.lasting {
             // A leader tells a silent follower from a slow one only after several fetches.
@@ -198,6 +199,7 @@ impl World {
         }
         let roles: Vec<(i32, Role)> = match random.chance(1, 3) {
             _ if setup.is_single => vec![(1, Role::Single)],
+            both if setup.racks => super::racks::roles(both),
             true => (1..=3).map(|id| (id, Role::Both)).collect(),
             false => {
                 let coordinators = (101..=103).map(|id| (id, Role::Coordinator));
@@ -255,6 +257,7 @@ impl World {
             faults: RefCell::default(),
             loses_files: setup.lost_files,
             has_lasting_faults: setup.lasting,
+            loses_rack: setup.racks,
             has_setbacks: setup.setbacks,
             sim,
         };
@@ -325,6 +328,9 @@ impl World {
     async fn play(&self) -> Kept {
         self.create_acls().await?;
         let admin = self.member(PRODUCERS + CONSUMERS, "admin");
+        if self.loses_rack {
+            self.await_all_brokers().await;
+        }
         for topic in &TOPICS {
             self.create(&admin, topic.name, topic.partitions as i32).await?;
         }
@@ -367,6 +373,10 @@ impl World {
             self.lose_files().await;
         }
         let mut has_faults = true;
+        if self.loses_rack {
+            Box::pin(self.lose_rack(&admin)).await?;
+            has_faults = self.random.chance(1, 2);
+        }
         if self.has_lasting_faults {
             Box::pin(self.inject_lasting_faults()).await?;
             has_faults = self.random.chance(1, 5);
@@ -547,9 +557,10 @@ impl World {
             }
         }
         for topic in image.topics() {
-            for (index, _) in topic.partitions() {
+            for (index, partition) in topic.partitions() {
                 let mut first: Option<(String, Vec<u8>)> = None;
-                for machine in self.machines.iter().filter(|machine| machine.role.serves()) {
+                let holds = |it: &&Machine| partition.replicas.contains(&BrokerId(it.id));
+                for machine in self.machines.iter().filter(holds) {
                     let bytes = super::disk::read(machine, topic, index).await;
                     let bytes = match bytes {
                         Ok(bytes) => bytes,
