@@ -218,7 +218,7 @@ impl Noise {
     /// Begins to watch. The processes `subjects` do not count as noise.
     pub fn watch(subjects: &[u32]) -> Noise {
         let subjects = subjects.to_vec();
-        let own = own_cpu() + cpu_of(&subjects).unwrap_or_default();
+        let own = own_cpu() + running_cpu(&subjects);
         Noise { since: Instant::now(), total: busy_and_stolen(), subjects, own }
     }
 
@@ -228,7 +228,7 @@ impl Noise {
         let cores = std::thread::available_parallelism().map_or(1, usize::from) as f64;
         let all = self.since.elapsed().as_secs_f64() * cores;
         let (busy, stolen) = busy_and_stolen();
-        let now = own_cpu() + cpu_of(&self.subjects).unwrap_or_default();
+        let now = own_cpu() + running_cpu(&self.subjects);
         let own = now.saturating_sub(self.own);
         let foreign = busy.saturating_sub(self.total.0).saturating_sub(own);
         let stolen = stolen.saturating_sub(self.total.1);
@@ -259,6 +259,16 @@ fn busy_and_stolen() -> (Duration, Duration) {
     // user nice system idle iowait irq softirq steal; guest time is part of user time.
     let at = |i: usize| n.get(i).copied().unwrap_or(0);
     (ticks(at(0) + at(1) + at(2) + at(5) + at(6)), ticks(at(7)))
+}
+
+/// Processor time of the `subjects` and of this process's children, as far as they still run.
+fn running_cpu(subjects: &[u32]) -> Duration {
+    let of_thread = |thread| fs::read_to_string(format!("/proc/self/task/{thread}/children")).ok();
+    let children =
+        Vec::from_iter(threads(std::process::id()).into_iter().filter_map(of_thread)).join(" ");
+    let children = children.split_whitespace().filter_map(|pid| pid.parse().ok());
+    let all = std::collections::BTreeSet::from_iter(children.chain(subjects.iter().copied()));
+    all.into_iter().filter_map(|pid| process_cpu(pid).ok()).sum()
 }
 
 /// Processor time of this process, and of its children that were waited for.

@@ -97,7 +97,7 @@ enum Command {
     Scenario(scenario::Args),
     /// The cost of an idle broker with many partitions
     Idle(idle::Args),
-    /// CPU time and memory at ten times the usual connections, producers, groups and transactional ids
+    /// How CPU time and memory grow with clients, shards, partitions and segments
     Scale(scale::Args),
     /// Consumer groups: offset commits, rebalances, churn, and compaction
     Groups(groups::Args),

@@ -1,5 +1,6 @@
 //! `perf scale`: the broker's processor time and memory at the usual numbers of connections, producers, groups and
-//! transactional ids, and at ten times those. Neither should grow faster than the number.
+//! transactional ids, and at ten times those. Neither should grow faster than the number. [`sizes`] does the like for shards,
+//! partitions and segments.
 
 use std::ops::Range;
 use std::thread;
@@ -22,6 +23,8 @@ use crate::error::{PerfError, system};
 use crate::report::{Report, verdict};
 use crate::{machine, row, topic, units};
 
+mod sizes;
+
 const TOPIC: &str = "scale";
 /// The clients that add things at the same time.
 const WORKERS: usize = 16;
@@ -36,6 +39,24 @@ pub struct Args {
     /// Multiply all numbers by this
     #[arg(long, default_value_t = 1.0, value_name = "FACTOR")]
     part: f64,
+    /// The numbers to raise [default: all]
+    #[arg(long, value_delimiter = ',')]
+    what: Vec<What>,
+    /// Seconds for which an idle broker is measured; its chores repeat within a minute
+    #[arg(long, default_value = "60", value_parser = units::parse_seconds)]
+    rest: Duration,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+enum What {
+    /// Connections, producers, groups and transactional ids
+    Clients,
+    /// 1, 16 and 64 shards
+    Shards,
+    /// 1,000, 10,000 and 50,000 partitions
+    Partitions,
+    /// 2,000 and 20,000 segments
+    Segments,
 }
 
 /// Adds one thing, by its number. A connection that must stay open is returned.
@@ -56,6 +77,18 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         .map_err(|errno| system("raising the limit of open files")(errno.into()))?;
     let launcher = Launcher::new(&args.broker)?;
     let report = Report::begin(launcher.data().parent().unwrap_or(&launcher.data()), &[]);
+    for what in [What::Clients, What::Shards, What::Partitions, What::Segments] {
+        match what {
+            _ if !args.what.is_empty() && !args.what.contains(&what) => {}
+            What::Clients => clients(args, &launcher, &report)?,
+            _ => sizes::run(args, what, &report)?,
+        }
+    }
+    report.end();
+    Ok(())
+}
+
+fn clients(args: &Args, launcher: &Launcher, report: &Report) -> Result<(), PerfError> {
     let mut rows = Vec::new();
     for (name, usual, add) in KINDS {
         let usual = ((usual as f64 * args.part) as usize).max(1);
@@ -93,7 +126,6 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         &["kind", "N", "CPU for N", "for 10 N", "ratio", "memory for N", "for 10 N", "each"],
         rows,
     );
-    report.end();
     Ok(())
 }
 

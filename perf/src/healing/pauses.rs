@@ -52,7 +52,7 @@ pub fn run(
             format!("≤ {target:?} {}", verdict(longest as f64, target.as_nanos() as f64, false))
         ]);
     }
-    let title = format!("The longest pause of acks=all after {title}, {} rounds", args.rounds);
+    let title = format!("The longest pause of acks=all after {title}; rounds: {}", args.rounds);
     report.table(&title, &["node", "median", "max", "target"], rows);
     Ok(())
 }
