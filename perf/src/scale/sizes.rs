@@ -1,7 +1,7 @@
 //! The costs of a broker by its shards, partitions and segments.
 //!
-//! Two brokers hold all partitions, and each leads half of them. One of them is killed, recovers, is stopped, starts and
-//! rests. A third broker has no partitions, and answers the questions of this program.
+//! Two brokers hold all partitions, and each leads half of them. One of them is killed, recovers, is stopped, starts,
+//! rests and is killed again. A third broker has no partitions, and answers the questions of this program.
 
 use std::fs;
 use std::path::Path;
@@ -117,11 +117,9 @@ fn measure(args: &Args, size: Size) -> Result<[f64; FIGURES.len()], PerfError> {
     let is_whole = |at: usize, it: &PartitionView| it.isr.len() == 2 && it.leader == placed(at)[0];
     settle(nodes, &topics, is_whole)?;
 
-    let others = Vec::from_iter(COORDINATORS.into_iter().chain([PEER]));
-    let before = cpu(nodes, &others);
     nodes.kill(SUBJECT)?;
-    settle(nodes, &topics, |_, it| it.leader == PEER && it.isr == [PEER])?;
-    let failover = cpu(nodes, &others) - before;
+    let is_alone = |_, it: &PartitionView| it.leader == PEER && it.isr == [PEER];
+    settle(nodes, &topics, is_alone)?;
 
     let start = |nodes: &mut Nodes| {
         nodes.launch(SUBJECT)?;
@@ -138,6 +136,14 @@ fn measure(args: &Args, size: Size) -> Result<[f64; FIGURES.len()], PerfError> {
     let pid = nodes.pid(SUBJECT).expect("it was started");
     let memory = machine::process_memory(pid, "RssAnon").unwrap_or(0) as f64;
     let (threads, files) = (machine::threads(pid).len() as f64, machine::open_files(pid) as f64);
+
+    // Only now: the peer has written the checkpoints of the new logs meanwhile.
+    settle(nodes, &topics, is_whole)?;
+    let others = Vec::from_iter(COORDINATORS.into_iter().chain([PEER]));
+    let before = cpu(nodes, &others);
+    nodes.kill(SUBJECT)?;
+    settle(nodes, &topics, is_alone)?;
+    let failover = cpu(nodes, &others) - before;
     Ok([memory, threads, files, idle, started, recovery, failover])
 }
 
