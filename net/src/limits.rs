@@ -19,7 +19,7 @@ pub mod pool;
 pub mod sizing;
 pub mod table;
 mod tenant;
-mod weak_map;
+pub(crate) mod weak_map;
 
 pub use table::Limit;
 pub use tenant::{Tenant, host_of};

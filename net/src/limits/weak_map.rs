@@ -8,7 +8,7 @@ const SWEEP_LEN_MIN: usize = 64;
 
 /// The map, for all threads. It removes dead entries whenever it has doubled.
 #[derive(Debug)]
-pub(super) struct WeakMap<K, V>(Mutex<Entries<K, V>>);
+pub(crate) struct WeakMap<K, V>(Mutex<Entries<K, V>>);
 
 #[derive(Debug)]
 struct Entries<K, V> {

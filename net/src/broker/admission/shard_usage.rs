@@ -1,12 +1,14 @@
 //! One shard's charges to quotas. A request takes no lock: its shard collects the charges, and a task settles them with
 //! the broker's [`Usage`] shortly after.
 //!
-//! Until then a pause lacks the newest charges of other shards. No charge is lost, so a quota still holds on average.
+//! All shards move the end of a client's debt in one atomic, once they have settled its first charge. Until they settle, a
+//! pause lacks the newest charges of other tenants of the quota. No charge is lost, so a quota still holds on average.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use engine::env::{Env, Queue};
@@ -36,10 +38,16 @@ pub(crate) struct ShardUsage<E> {
 
 #[derive(Default)]
 struct Account {
-    /// When the client's debt is paid off, as far as this shard knows.
-    paid_at: Instant,
+    /// When the client's debt is paid off, in nanoseconds of the monotonic clock.
+    paid_at: Arc<AtomicU64>,
     /// The units that the broker's counter lacks; `None`: it has not been used since it was settled.
     unsettled: Option<f64>,
+}
+
+impl Account {
+    fn is_needed(&self, now: Instant) -> bool {
+        self.unsettled.is_some() || self.paid_at.load(Ordering::Relaxed) > now.nanos()
+    }
 }
 
 impl<E: Env> ShardUsage<E> {
@@ -64,11 +72,13 @@ impl<E: Env> ShardUsage<E> {
         for meter in self.used.take() {
             let account = accounts.get_mut(&meter.id()).expect("a used account is not swept");
             let units = account.unsettled.take().expect("it is listed once");
-            account.paid_at = now.after(self.broker.debt_after(meter, units, now));
+            let paid_at = now.after(self.broker.debt_after(meter, units, now));
+            account.paid_at = self.broker.paid_at(meter);
+            account.paid_at.fetch_max(paid_at.nanos(), Ordering::Relaxed);
         }
         if now.since(self.swept_at.get()) >= SWEEP_EVERY {
             self.swept_at.set(now);
-            accounts.retain(|_, account| account.paid_at > now);
+            accounts.retain(|_, account| account.is_needed(now));
         }
     }
 }
@@ -78,7 +88,7 @@ impl<E: Env> Ledger for ShardUsage<E> {
         let mut accounts = self.accounts.borrow_mut();
         if accounts.len() >= ACCOUNTS_MAX && now.since(self.swept_at.get()) >= SWEEP_EVERY {
             self.swept_at.set(now);
-            accounts.retain(|_, account| account.paid_at > now || account.unsettled.is_some());
+            accounts.retain(|_, account| account.is_needed(now));
         }
         if !self.is_shared || accounts.len() >= ACCOUNTS_MAX && !accounts.contains_key(&meter.id())
         {
@@ -96,8 +106,12 @@ impl<E: Env> Ledger for ShardUsage<E> {
             }
         }
         *account.unsettled.get_or_insert(0.0) += units;
-        account.paid_at = account.paid_at.max(now).after(meter.cost(units));
-        meter.pause(account.paid_at.since(now))
+        let cost = meter.cost(units);
+        let after = |before: u64| Instant::from_nanos(before).max(now).after(cost);
+        let add = |before| (!cost.is_zero()).then(|| after(before).nanos());
+        let (Ok(before) | Err(before)) =
+            account.paid_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        meter.pause(after(before).since(now))
     }
 }
 

@@ -13,10 +13,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use engine::time::Instant;
+
+use crate::limits::weak_map::WeakMap;
 
 /// Most counters of single clients. Beyond that, new clients share a counter with their [group](Meter::among).
 /// Beyond twice as many, all new clients with the same rate share one.
@@ -98,7 +101,7 @@ impl Ledger for Usage {
 
 /// The counters of one broker.
 #[derive(Debug, Default)]
-pub struct Usage(Mutex<Counters>);
+pub struct Usage(Mutex<Counters>, WeakMap<(u64, u64), AtomicU64>);
 
 #[derive(Debug, Default)]
 struct Counters {
@@ -187,7 +190,12 @@ impl Usage {
         meter.pause(self.debt_after(meter, units, now))
     }
 
-    /// The same, but returns how long the client needs to pay all that it owes.
+    /// The place where all shards keep the end of one client's debt.
+    pub(super) fn paid_at(&self, meter: Meter) -> Arc<AtomicU64> {
+        self.1.or_insert_with(meter.id(), AtomicU64::default)
+    }
+
+    /// Charges `units`, and returns how long the client needs to pay all that it owes.
     pub(super) fn debt_after(&self, meter: Meter, units: f64, now: Instant) -> Duration {
         let counters = &mut *self.lock();
         // A charge that lay before a sweep would be forgotten by the next one.
