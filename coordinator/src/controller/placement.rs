@@ -121,6 +121,8 @@ struct Ring {
     all: Vec<(BrokerId, usize)>,
     up: usize,
     racks: usize,
+    /// All brokers are up and all racks are equally large, so each round is even by itself.
+    is_regular: bool,
 }
 
 impl Ring {
@@ -144,7 +146,14 @@ impl Ring {
         }
         all.sort_unstable();
         let up = all.iter().filter(|it| it.0 == 0).count();
-        Ring { all: all.into_iter().map(|it| (it.3, it.2)).collect(), up, racks: racks.len() }
+        let is_regular =
+            racks.values().all(|[of_rack, _]| of_rack.len() * racks.len() == all.len());
+        Ring {
+            all: all.into_iter().map(|it| (it.3, it.2)).collect(),
+            up,
+            racks: racks.len(),
+            is_regular,
+        }
     }
 
     /// The replicas of a partition of this round, whose `leader` has that place in the ring. `holds` counts the topic's
@@ -177,7 +186,9 @@ impl Ring {
             // step with the successor.
             let shift = if is_successor { round } else { mix(round as u64) as usize } % best.len();
             best.rotate_left(shift);
-            let load = |at: &usize| if is_successor && *at < self.up { 0 } else { holds[*at] };
+            let load = |at: &usize| {
+                if (is_successor || self.is_regular) && *at < self.up { 0 } else { holds[*at] }
+            };
             next = best.into_iter().min_by_key(load).expect("there are enough brokers");
             free.retain(|at| *at != next);
         }
