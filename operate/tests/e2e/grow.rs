@@ -4,6 +4,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use net::client::Client;
@@ -38,9 +39,13 @@ pub struct Node {
     child: Option<Child>,
 }
 
+/// The kernel may give the same free port twice before a node has bound it. These are below its range.
 fn free_address() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    listener.local_addr().expect("it has an address")
+    static TAKEN: AtomicU16 = AtomicU16::new(0);
+    let first = 12_000 + (std::process::id() % 8) as u16 * 1_000;
+    let mut ports = (0..1_000).map(|_| first + TAKEN.fetch_add(1, Ordering::Relaxed) % 1_000);
+    let free = ports.find_map(|port| TcpListener::bind(("127.0.0.1", port)).ok());
+    free.expect("a port is free").local_addr().expect("it has an address")
 }
 
 impl Node {
