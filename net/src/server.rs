@@ -43,11 +43,12 @@ use crate::broker::admission::Counted;
 use crate::broker::queues::{Place, Work};
 use crate::broker::shard::Shard;
 use crate::env::{NetEnv, Stream};
+use crate::limits::pool::reserve_of;
 use crate::limits::{Limit, Tenant};
 use crate::metrics::Stage;
 use crate::replica::leader::Session;
 use crate::share;
-use crate::transport::budget::Account;
+use crate::transport::budget::{Account, LongRequest};
 use crate::transport::channel::{Channel, Tls};
 use crate::transport::frame::Frame;
 use crate::transport::inbox::{Inbox, InboxError};
@@ -366,7 +367,7 @@ impl<E: NetEnv> Connection<E> {
         mut stopping: Pin<&mut impl Future<Output = End>>,
     ) -> Result<Frame, End> {
         let (mut begun, mut overdraft) = (None, None);
-        let frame = loop {
+        let mut frame = loop {
             if let Some(frame) = inbox.take()? {
                 break frame;
             }
@@ -377,7 +378,7 @@ impl<E: NetEnv> Connection<E> {
             }
             let growth = inbox.growth();
             if growth > 0 && overdraft.is_none() && !self.has_room(growth) {
-                overdraft = Box::pin(self.wait_for_room(growth)).await?;
+                overdraft = Box::pin(self.wait_for_room(growth, inbox.claimed().unwrap_or(0))).await?;
             }
             inbox.reuse(&self.shard.0.spare);
             self.receiving.step(!inbox.is_empty());
@@ -388,6 +389,9 @@ impl<E: NetEnv> Connection<E> {
             }
             inbox.filled(read);
         };
+        if let Some((_, Some(permit))) = overdraft {
+            frame.keep(permit);
+        }
         // Only for Produce and Fetch: a histogram for each API would make the metrics too long.
         if let (Some(begun), [0, key @ (0 | 1), ..]) = (begun, &*frame) {
             self.shard.took(i16::from(*key), Stage::Receive, begun);
@@ -402,16 +406,28 @@ impl<E: NetEnv> Connection<E> {
         bytes <= self.account.left() || self.may_follow()
     }
 
-    /// Waits for that, or for the permit to receive all of the request beyond the budget. The request of a client
+    /// Waits for that, or for the permits to receive all `request_bytes` beyond the budget. The request of a client
     /// that has left is dropped rather than wait.
-    async fn wait_for_room(&self, bytes: usize) -> Result<Option<Place>, End> {
+    async fn wait_for_room(
+        &self,
+        bytes: usize,
+        request_bytes: usize,
+    ) -> Result<Option<(Place, Option<LongRequest>)>, End> {
         let budget = &self.shard.0.budget;
         let overdraft = async {
+            // First: shorter requests of this shard must not wait for other shards.
+            let mut long = None;
+            while long.is_none() && request_bytes > reserve_of(budget.bytes_max()) {
+                long = self.shard.options().pools.long_requests.take(request_bytes);
+                if long.is_none() {
+                    budget.change().await;
+                }
+            }
             let place = self.shard.queues.enter(self.tenant.get(), Work::Overdraft).await;
             while !budget.may_overdraw() {
                 budget.change().await;
             }
-            Ok(Some(place))
+            Ok(Some((place, long)))
         };
         let freed = async {
             self.shard.hit(Limit::RequestMemory, self.tenant.get());

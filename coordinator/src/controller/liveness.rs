@@ -346,7 +346,10 @@ pub(super) fn expire(
     soft.begin(seen);
     let now = seen.at.now;
     if let Some((id, epoch)) = soft.dead.pop_first() {
-        if let Some(broker) = seen.hard.broker(id).filter(|it| it.epoch == epoch && !it.fenced) {
+        // Each closed connection brings a notice, also while the steps are being taken.
+        let has_begun = soft.sweeps.has(|task| matches!(task, Task::Fence(one) if *one == id));
+        let broker = seen.hard.broker(id).filter(|it| it.epoch == epoch && !it.fenced);
+        if let Some(broker) = broker.filter(|_| !has_begun) {
             tracing::info!(broker = %id, %epoch, "fencing a broker whose process has ended");
             soft.ended(seen, id);
             fence(seen, soft, &Cursor::default(), broker, records);

@@ -14,6 +14,7 @@ use engine::time::Instant;
 use crate::limits::Tenant;
 use crate::limits::pool::{Charge, CountedPool, Pool};
 use crate::limits::sizing::Sizing;
+use crate::transport::budget::LongRequests;
 
 pub mod fetch_session;
 pub(crate) mod grants;
@@ -38,6 +39,7 @@ pub struct Pools {
     pub coordinators: CountedPool<Tenant>,
     /// When those may be counted again.
     pub coordinators_count_at: Mutex<Instant>,
+    pub(crate) long_requests: LongRequests,
 }
 
 /// A connection counts until this is dropped.
@@ -57,6 +59,7 @@ impl Pools {
             producers: CountedPool::new(sizing.producers, sizing.shards),
             coordinators: CountedPool::new(sizing.coordinator_bytes, 1),
             coordinators_count_at: Mutex::default(),
+            long_requests: LongRequests::new(sizing.long_requests_bytes()),
         }
     }
 

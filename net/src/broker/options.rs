@@ -127,7 +127,6 @@ impl Options {
             let value = match shown.name {
                 "log.cache.bytes" => Some(cache_bytes),
                 _ if shown.source != Source::Default => sizing.value_of(shown.name),
-                "socket.request.max.bytes" => Some(broker.request_bytes_max),
                 "log.cleaner.dedupe.buffer.size" => Some(broker.engine.dedupe_bytes),
                 name => sizing.value_of(name),
             };

@@ -548,7 +548,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1024, I32_MAX),
         "104857600",
         "bytes",
-        "Longest request; a longer one ends its connection. If unset, at most 1/16 of a shard's memory.",
+        "Longest request; a longer one ends its connection.",
         Apply::Number(|config, n| config.request_bytes_max = n as usize),
     ),
     super::connections::MAX,

@@ -32,8 +32,6 @@ const AUTO_SHARD_BYTES: usize = 256 << 20;
 const AUTO_STORE_BYTES: usize = 8 * STORE_CACHE_BYTES_MIN;
 /// The descriptors of one shard that are neither a connection's nor a segment's.
 const DESCRIPTORS_PER_SHARD: usize = 32;
-/// The bytes of a request beside its largest batch.
-const REQUEST_EXTRA_BYTES: usize = 1 << 20;
 
 /// The most shards for which the defaults fit into `memory.bytes`, with room for large requests.
 pub fn shards_max(config: &BrokerConfig) -> usize {
@@ -71,14 +69,19 @@ fn connection_bytes(config: &BrokerConfig) -> usize {
     if has_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES }
 }
 
+/// The memory of which the capacities are shares. Below 1 GiB the longest request needs more than they leave.
+fn shared(memory_bytes: usize) -> usize {
+    if memory_bytes < 1 << 30 { memory_bytes / 8 * 7 } else { memory_bytes }
+}
+
 /// The connections for which there is memory.
 fn connections_in(memory_bytes: usize, config: &BrokerConfig) -> usize {
-    (memory_bytes / 8 / connection_bytes(config)).max(1)
+    (shared(memory_bytes) / 8 / connection_bytes(config)).max(1)
 }
 
 /// The memory that the limits of one shard follow.
 fn shard_bytes(memory_bytes: usize, shards: usize) -> usize {
-    (memory_bytes / shards).max(SHARD_BYTES_MIN)
+    (shared(memory_bytes) / shards).max(SHARD_BYTES_MIN)
 }
 
 impl Sizing {
@@ -86,7 +89,7 @@ impl Sizing {
     pub fn new(config: &BrokerConfig, shards: usize, descriptors: usize) -> Sizing {
         let or = |given: usize, automatic: usize| if given == 0 { automatic } else { given };
         let memory_bytes = or(config.limits.memory_bytes, MEMORY_BYTES_ASSUMED);
-        let (sixteenth, of_shard) = (memory_bytes / 16, shard_bytes(memory_bytes, shards));
+        let (sixteenth, of_shard) = (shared(memory_bytes) / 16, shard_bytes(memory_bytes, shards));
         // With their reserve and the backlog, connections take 9/16. Logs that are written take 6/16.
         let connections_max = (descriptors / 32 * 15).max(1);
         let decompressed_bytes = (of_shard / 16).min(STORED_BYTES_MAX as usize);
@@ -136,24 +139,22 @@ impl Sizing {
         }
     }
 
-    /// Lowers Kafka's defaults of the largest request and of compaction's key map where they would not fit. A value that
-    /// is among the given `settings` stays.
+    /// Lowers Kafka's default of compaction's key map where it would not fit. A value that is among the given `settings` stays.
     pub fn fit(&self, config: &mut BrokerConfig, settings: &[Shown]) {
         let is_default =
             |name| !settings.iter().any(|it| it.name == name && it.source != Source::Default);
-        if is_default("socket.request.max.bytes") {
-            let batch = config.log.text("max.message.bytes").and_then(|it| it.trim().parse().ok());
-            let needed = batch.unwrap_or(0_usize) + REQUEST_EXTRA_BYTES;
-            config.request_bytes_max =
-                config.request_bytes_max.min(needed.max(self.shard_bytes() / 16));
-        }
         if is_default("log.cleaner.dedupe.buffer.size") {
-            config.engine.dedupe_bytes = config.engine.dedupe_bytes.min(self.memory_bytes / 64);
+            config.engine.dedupe_bytes = config.engine.dedupe_bytes.min(shared(self.memory_bytes) / 64);
         }
     }
 
     fn shard_bytes(&self) -> usize {
         shard_bytes(self.memory_bytes, self.shards)
+    }
+
+    /// The memory of the requests that exceed their shard's budget, on all shards together. One alone may be longer.
+    pub(crate) fn long_requests_bytes(&self) -> usize {
+        shared(self.memory_bytes) / 16
     }
 
     /// The longest response that a shard builds in its memory. Records are not copied into one.
@@ -175,7 +176,7 @@ impl Sizing {
     /// The cache of all shards and log directories.
     pub fn cache_bytes(&self, config: &BrokerConfig, store: &StoreConfig) -> usize {
         let bytes = match store.cache_bytes {
-            0 => (self.memory_bytes / 8).min(self.shards * SHARD_CACHE_BYTES_MAX),
+            0 => (shared(self.memory_bytes) / 8).min(self.shards * SHARD_CACHE_BYTES_MAX),
             given => given,
         };
         bytes.max(self.shards * (1 + config.more_dirs.len()) * STORE_CACHE_BYTES_MIN)
@@ -209,15 +210,15 @@ impl Sizing {
     pub fn worst_case(&self, config: &BrokerConfig) -> [(&'static str, usize); 8] {
         let with_reserve = |capacity: usize| capacity + reserve_of(capacity);
         let connections = with_reserve(self.connections_beside(config, config.connections.max, 0));
-        // Responses stop at twice the capacity. One request and one response may exceed that.
-        let requests = self.request_bytes
-            + with_reserve(self.request_bytes)
-            + config.request_bytes_max
-            + self.response_bytes();
+        // Responses stop at twice the capacity, and one may exceed that. So may a request, by the reserve or as a long one.
+        let requests =
+            self.request_bytes + with_reserve(self.request_bytes) + self.response_bytes();
+        let longest = config.request_bytes_max;
+        let long_requests = self.long_requests_bytes().clamp(longest, self.shards * longest);
         let journals = self.shards * (1 + config.more_dirs.len());
         [
             ("connections", connections * connection_bytes(config)),
-            ("requests and responses", self.shards * requests),
+            ("requests and responses", self.shards * requests + long_requests),
             ("fetch sessions", self.shards * self.fetch_sessions_bytes()),
             ("decompressed batches", self.shards * 2 * self.decompressed_bytes),
             ("pending writes", journals * 2 * self.pending_bytes(config)),
@@ -255,9 +256,10 @@ fn from_512_mib_on_the_defaults_fit_into_the_memory() {
             let mut config = BrokerConfig::default();
             (config.limits.memory_bytes, config.more_dirs) =
                 (mib << 20, vec!["/d".into(); dirs - 1]);
-            let most = if dirs == 1 { (mib << 20) / SHARD_BYTES_MIN } else { shards_max(&config) };
+            let most = if dirs == 1 { mib / 160 } else { shards_max(&config) };
             let sizing = Sizing::new(&config, most.min(cores), 1 << 30);
             sizing.fit(&mut config, &[]);
+            assert_eq!(config.request_bytes_max, 100 << 20, "producers fill Kafka's default");
             let all: usize =
                 sizing.memory_uses(&config, &StoreConfig::of(&[])).iter().map(|it| it.1).sum();
             assert!(

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | a small request or response | passes, so that nothing blocks heartbeats |
 //! | a large request | waits; one at a time goes on, so that half-arrived ones cannot wait for each other |
+//! | one that is longer than the reserve | also waits for its part of the whole broker's [`LongRequests`] |
 //! | a Fetch response | shrinks: [`Account::fetch_bytes_max`] |
 //! | any other response | is sent up to twice the capacity: [`Account::takes`] |
 //!
@@ -56,6 +57,41 @@ pub struct Held {
     bytes: Units,
     /// Whether they count for the account's user.
     is_of_user: bool,
+    /// Of a long request: lasts as long as its bytes.
+    pub(super) permit: Option<Box<LongRequest>>,
+}
+
+/// The memory of the requests that exceed the budgets of their shards by more than the reserve.
+#[derive(Debug)]
+pub(crate) struct LongRequests {
+    bytes_max: usize,
+    held: Arc<AtomicUsize>,
+}
+
+/// A part of [`LongRequests`], until it is dropped.
+#[derive(Debug)]
+pub(crate) struct LongRequest {
+    bytes: usize,
+    held: Arc<AtomicUsize>,
+}
+
+impl LongRequests {
+    pub fn new(bytes_max: usize) -> LongRequests {
+        LongRequests { bytes_max, held: Arc::default() }
+    }
+
+    /// Takes `bytes` if they fit. A request that is alone always does.
+    pub fn take(&self, bytes: usize) -> Option<LongRequest> {
+        let more = |held| (held == 0 || held + bytes <= self.bytes_max).then_some(held + bytes);
+        self.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
+        Some(LongRequest { bytes, held: self.held.clone() })
+    }
+}
+
+impl Drop for LongRequest {
+    fn drop(&mut self) {
+        self.held.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 impl Budget {
@@ -188,7 +224,7 @@ impl Account {
     /// Counts `bytes` more as held.
     pub fn hold(self: &Arc<Account>, bytes: usize) -> Held {
         let is_of_user = self.user.get().is_some();
-        let mut held = Held { account: self.clone(), bytes: Units::default(), is_of_user };
+        let mut held = Held { account: self.clone(), bytes: Units::default(), is_of_user, permit: None };
         held.resize(bytes);
         held
     }
@@ -275,6 +311,16 @@ mod tests {
             passing,
             [(true, true, false), (false, true, true), (false, true, true), (false, false, true)]
         );
+    }
+
+    #[test]
+    fn long_requests_share_their_memory_and_one_alone_may_exceed_it() {
+        let all = LongRequests::new(100);
+        let longest = all.take(500).expect("it is alone");
+        assert!(all.take(1).is_none());
+        drop(longest);
+        let taken = [60, 50, 40].map(|bytes| all.take(bytes));
+        assert_eq!(taken.each_ref().map(Option::is_some), [true, false, true]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use engine::env::Slice;
 use security::zeroize::Zeroize;
 
-use crate::transport::budget::Held;
+use crate::transport::budget::{Held, LongRequest};
 
 /// The bytes of one request, without its 4-byte length. Cloning shares them; they count as held
 /// until the last clone is dropped.
@@ -35,6 +35,13 @@ impl Frame {
         assert!(from <= bytes.len());
         let request = from..bytes.len();
         Frame { bytes: Slice::from(bytes).part(request), _held: held.map(Arc::new) }
+    }
+
+    /// Keeps a permit for as long as this new frame's bytes count.
+    pub(crate) fn keep(&mut self, permit: LongRequest) {
+        if let Some(held) = self._held.as_mut().and_then(Arc::get_mut) {
+            held.permit = Some(Box::new(permit));
+        }
     }
 
     /// Other bytes of about the same length, which take over the count of its memory.

@@ -267,7 +267,7 @@ impl Inbox {
     }
 
     /// The length that the frame being received claims, if that has arrived and is allowed.
-    fn claimed(&self) -> Option<usize> {
+    pub(crate) fn claimed(&self) -> Option<usize> {
         let head = self.buffer[self.start..self.end].first_chunk::<LEN_BYTES>()?;
         usize::try_from(i32::from_be_bytes(*head)).ok()
     }
