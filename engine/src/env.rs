@@ -24,6 +24,7 @@ pub mod real;
 pub mod sim;
 
 pub use piece::{Gone, Piece, Region, Slice};
+pub use pool::Pool;
 pub use trouble::{Trouble, is_unreadable, patiently};
 
 /// Alignment, in bytes, of the position, the length and the memory of a write to a file that bypasses

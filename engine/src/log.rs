@@ -20,7 +20,7 @@
 //! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
 //! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
 //! on purpose), `aside` (long work on other threads), `permits` (few logs flush at once), `observer` (calls to the
-//! log's owner), `prefetch` (the memory of the hot paths).
+//! log's owner), `prefetch` (the memory of the hot paths), `outline` and `prefix` (for an owner with a second tier).
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -65,8 +65,10 @@ mod files;
 mod holes;
 mod index_file;
 mod observer;
+mod outline;
 mod permits;
 mod prefetch;
+mod prefix;
 mod segment_writer;
 mod swap;
 mod syncs;
@@ -80,6 +82,8 @@ pub use compact::{Cleaner, CompactError, Compacted};
 pub use disk::{Disk, Volume};
 pub use mutant::Mutant;
 pub use observer::Observer;
+pub use outline::Outline;
+pub use prefix::Prefix;
 pub use read::{Chunk, Limit, ReadError};
 pub use recovery::{OpenError, Recovered};
 pub use replicated::ReplicateError;

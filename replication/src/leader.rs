@@ -31,6 +31,7 @@ use crate::divergence::{self, View};
 use crate::messages::{AlterIsr, FetchFault, IsrAnswer, Position, ReplicaFetch};
 use crate::mutant::Mutant;
 use crate::role::{Assignment, PartitionEpoch};
+use crate::tier::TierExtent;
 
 mod isr;
 mod mirror;
@@ -84,6 +85,8 @@ pub struct Leader {
     quiet_until: Option<Instant>,
     /// The log's start at the election, or at the last DeleteRecords. Retention does not move it.
     deleted_below: Offset,
+    /// The frontier of the partition's tier, where a follower may begin.
+    tiered_to: Offset,
     end: Offset,
     durable_end: Offset,
     /// Never falls within the leader epoch.
@@ -223,6 +226,7 @@ impl Leader {
             refusals: 0,
             quiet_until: None,
             deleted_below: view.start,
+            tiered_to: Offset::ZERO,
             end: view.end,
             durable_end: view.durable_end,
             // If this broker was in sync, committed records are durable here. If it was not (an
@@ -269,6 +273,12 @@ impl Leader {
     /// A client has deleted the records below `start`. No replica that still has them may join the ISR.
     pub fn on_deleted(&mut self, start: Offset) {
         self.deleted_below = self.deleted_below.max(start);
+    }
+
+    /// The partition has this tier. A follower need not evict the records that this leader has evicted.
+    pub(crate) fn on_tier(&mut self, tier: &TierExtent) {
+        self.deleted_below = self.deleted_below.min(tier.start);
+        self.tiered_to = tier.frontier();
     }
 
     /// The lowest start of an in-sync replica, if this one's is `own` (Kafka's `lowWatermarkIfLeader`).
@@ -395,7 +405,10 @@ impl Leader {
                 if part.partition_epoch < peer.since && !config.has(Mutant::KeepOldPromise) {
                     return Err(FetchFault::UnknownEpoch);
                 }
-                if leadership.epoch.generation() > 0 && !config.has(Mutant::MirrorKeepsLateStart) {
+                if leadership.epoch.generation() > 0
+                    && part.log_start > self.tiered_to
+                    && !config.has(Mutant::MirrorKeepsLateStart)
+                {
                     mirror::check_start(peer, view, position, part.log_start)?;
                 }
                 if let Some(parts) = compare(peer, view, leadership, position, config.mutant)? {

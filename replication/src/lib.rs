@@ -25,6 +25,7 @@
 //!   committed. [`divergence`]: where two logs diverge.
 //! * [`fetcher`] and [`stream`]: the two ends of a fetch stream.
 //! * [`mirror`]: the leader's side of a partition that copies another cluster's.
+//! * [`tier`]: the old records that a bucket holds for all replicas.
 //! * [`messages`]: the messages between brokers and to the controller, as data.
 //! * [`partition`]: the driver that joins a role with a log. The one async file.
 //! * [`config`], [`mutant`].
@@ -40,6 +41,7 @@ pub mod mutant;
 pub mod partition;
 pub mod role;
 pub mod stream;
+pub mod tier;
 
 pub use leader::Acks;
 pub use partition::{Guard, Isolation, Marker, Partition, Ticket, Verification};

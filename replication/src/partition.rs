@@ -36,6 +36,7 @@ pub mod notices;
 mod prefetch;
 pub mod replicate;
 pub mod ticket;
+pub mod tiered;
 pub mod transactions;
 mod uncommitted;
 pub mod verifications;
@@ -49,6 +50,7 @@ pub use verifications::{Guard, Verification};
 
 use newcomers::Newcomers;
 use ticket::{Latest, Reach};
+use tiered::Tiered;
 use uncommitted::Uncommitted;
 use verifications::Verifications;
 
@@ -92,6 +94,7 @@ struct Inner<E: Env> {
     wanted_start: Cell<Option<Offset>>,
     /// That task has the turn.
     is_moving_start: Cell<bool>,
+    tiered: Tiered,
     uncommitted: Uncommitted,
     newcomers: RefCell<Newcomers>,
     verifications: RefCell<Verifications>,
@@ -149,6 +152,7 @@ impl<E: Env> Partition<E> {
             deletions: Watch::new(0),
             wanted_start: Cell::new(None),
             is_moving_start: Cell::new(false),
+            tiered: Tiered::default(),
             uncommitted: Uncommitted::new(notices.uncommitted()),
             newcomers: RefCell::new(Newcomers::new(notices.newcomers())),
             verifications: RefCell::default(),
@@ -190,9 +194,14 @@ impl<E: Env> Partition<E> {
         self.assign_as(assignment, false).await
     }
 
-    /// The same for a partition that may be a mirror. That changes only with the leader epoch.
-    pub async fn assign_as(&self, assignment: Assignment, is_mirror: bool) -> Change {
+    /// The same for a partition that may be a mirror. That changes only with the leader epoch. A
+    /// [displaced](Partition::is_displaced) log stands by, and leads when it is assigned again after its restart.
+    pub async fn assign_as(&self, mut assignment: Assignment, is_mirror: bool) -> Change {
         let _turn = self.0.turn.take().await;
+        let leads_already = self.is_leader() && self.epoch() == assignment.leader_epoch;
+        if assignment.leader == Some(self.0.me) && !leads_already && self.is_displaced(true) {
+            (assignment.leader, assignment.partition_epoch) = (None, PartitionEpoch(-1));
+        }
         self.0.assign(assignment, is_mirror)
     }
 
@@ -285,7 +294,7 @@ impl<E: Env> Partition<E> {
             all,
         });
         partition.await_durable();
-        Ok(Ticket { appended, log_start: partition.log.start(), reach })
+        Ok(Ticket { appended, log_start: self.log_start(), reach })
     }
 
     /// Whether the role allows an append. The log may still refuse it.
@@ -348,8 +357,7 @@ impl<E: Env> Partition<E> {
     /// Tells [`Leader::can_serve`], for an offset that this log has not deleted.
     pub fn can_serve(&self, follower: BrokerId, from: Offset) -> bool {
         let replica = self.0.replica.borrow();
-        from >= self.0.log.start()
-            && replica.leader().is_some_and(|it| it.can_serve(follower, from))
+        from >= self.log_start() && replica.leader().is_some_and(|it| it.can_serve(follower, from))
     }
 
     /// The in-sync replicas, as far as the leader knows; nothing where this broker does not lead.
@@ -474,18 +482,27 @@ impl<E: Env> Partition<E> {
     /// Where an epoch ended (OffsetForLeaderEpoch): the largest epoch not above the one asked for,
     /// and its exclusive end offset.
     pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
-        self.0.view(|replica, view| match replica.leader() {
-            Some(leader) => leader.end_of(epoch, view),
-            None => view.epochs.end_of(epoch, view.end),
+        self.0.end_in_tier(epoch).or_else(|| {
+            self.0.view(|replica, view| match replica.leader() {
+                Some(leader) => leader.end_of(epoch, view),
+                None => view.epochs.end_of(epoch, view.end),
+            })
         })
     }
 
     /// Deletes records below `to`, or below the high watermark if `None`; returns the new start.
-    /// The followers delete them later: see [`Partition::low_watermark`].
+    /// The followers delete them later: see [`Partition::low_watermark`]. With a tier only the controller moves
+    /// the start, and until it has, `to` is the [wanted one](Partition::wanted_start).
     pub async fn delete_before(&self, to: Option<Offset>) -> Result<Offset, DeleteError> {
         let bound = self.high_watermark();
-        let start = self.0.log.delete_before(to.unwrap_or(bound), bound).await;
-        self.0.lead_with(|leader| leader.on_deleted(self.0.log.start()));
+        let mut to = to.unwrap_or(bound);
+        if let Some(tier) = self.0.tier().filter(|_| to <= bound) {
+            self.want_start(to);
+            to = tier.extent.start.min(bound);
+        }
+        let start = self.0.log.delete_before(to, bound).await;
+        let start = start.map(|local| self.0.tier().map_or(local, |it| it.extent.log_start(local)));
+        self.0.lead_with(|leader| leader.on_deleted(self.log_start()));
         self.0.deletions.raise(self.0.deletions.value() + 1);
         start
     }
@@ -550,8 +567,11 @@ impl<E: Env> Partition<E> {
         self.0.log.maintain().await
     }
 
-    /// Applies the log's retention by age and size, below the high watermark.
+    /// Applies the log's retention by age and size, below the high watermark. A tier's owner does that itself.
     pub async fn retain(&self) -> Result<(), ReadError> {
+        if self.0.tier().is_some() {
+            return Ok(());
+        }
         self.0.log.retain(self.high_watermark()).await
     }
 
@@ -670,6 +690,7 @@ impl<E: Env> Inner<E> {
                 self.is_paused.set(false);
                 self.high_watermark.replace(high_watermark).close();
                 self.stable.replace(Watch::new(stable.value())).close();
+                self.tell_leader_of_tier();
                 self.choose_mode(is_mirror);
             }
         }

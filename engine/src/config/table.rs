@@ -1,6 +1,6 @@
 //! The table of topic settings: every one of Kafka 4.4, in the order of its name.
 
-use super::Valid::{Fixed, Fraction, Only, Range, Replicas};
+use super::Valid::{Fraction, Only, Range, Replicas};
 use super::{HOUR, INT_MAX, Kind, MAX, MINUTE, Setting, same, times};
 
 macro_rules! settings {
@@ -76,10 +76,12 @@ settings! {
     /// Which replicas their leaders serve no faster than leader.replication.throttled.rate of their
     /// broker: PARTITION:BROKER, separated by commas, or * for all.
     leader_throttled: "leader.replication.throttled.replicas", List, "", Replicas, [];
-    /// Has no effect without tiered storage.
+    /// With tiered storage, how large a partition may grow on disk before its oldest uploaded segments
+    /// are evicted; -1: no limit, -2: as retention.bytes.
     local_retention_bytes: "local.retention.bytes", Long, "-2", Range(-2, MAX),
         [same("log.local.retention.bytes")];
-    /// Has no effect without tiered storage.
+    /// With tiered storage, how old an uploaded segment's newest record may get on disk, in
+    /// milliseconds; -1: no limit, -2: as retention.ms.
     local_retention_ms: "local.retention.ms", Long, "-2", Range(-2, MAX),
         [same("log.local.retention.ms")];
     /// The maximum time, in milliseconds, that a record waits for compaction.
@@ -114,19 +116,21 @@ settings! {
     /// Has no effect: a segment grows as it is written.
     preallocate: "preallocate", Boolean, "false", Only(&["false", "true"]),
         [same("log.preallocate")];
-    /// Has no effect without tiered storage.
+    /// A segment is uploaded once so many bytes are newer, or by remote.copy.lag.ms; 0: at once,
+    /// -1: as local.retention.bytes.
     remote_copy_lag_bytes: "remote.copy.lag.bytes", Long, "-1", Range(-1, MAX),
         [same("log.remote.copy.lag.bytes")];
-    /// Has no effect without tiered storage.
+    /// A segment is uploaded once its newest record is so many milliseconds old, or by
+    /// remote.copy.lag.bytes; 0: at once, -1: as local.retention.ms.
     remote_copy_lag_ms: "remote.copy.lag.ms", Long, "0", Range(-1, MAX),
         [same("log.remote.copy.lag.ms")];
-    /// Has no effect without tiered storage.
+    /// Whether uploads stop. The records in the bucket stay readable, and retention goes on.
     remote_copy_disable: "remote.log.copy.disable", Boolean, "false", Only(&["false", "true"]), [];
-    /// Has no effect without tiered storage.
+    /// Whether remote.storage.enable may be switched off, which deletes the records in the bucket.
     remote_delete_on_disable: "remote.log.delete.on.disable", Boolean, "false",
         Only(&["false", "true"]), [];
-    /// Whether old segments move to tiered storage, which is not implemented.
-    remote_storage_enable: "remote.storage.enable", Boolean, "false", Fixed(&["false"]), [];
+    /// Whether records are uploaded to the brokers' bucket, so that the disks need not hold all.
+    remote_storage_enable: "remote.storage.enable", Boolean, "false", Only(&["false", "true"]), [];
     /// How large, in bytes, a partition may grow before its oldest segments are deleted; below 0
     /// without a limit.
     retention_bytes: "retention.bytes", Long, "-1", Range(i64::MIN, MAX),

@@ -165,9 +165,8 @@ fn what_is_refused_says_so_in_a_sentence() {
         "Invalid value 1.01 for configuration min.cleanable.dirty.ratio: must be from 0 to 1"
     );
     assert_eq!(
-        refused("remote.storage.enable", "true"),
-        "Invalid value true for configuration remote.storage.enable: \
-         this broker supports only \"false\""
+        refused("remote.storage.enable", "yes"),
+        "Invalid value yes for configuration remote.storage.enable: must be one of false | true"
     );
     assert_eq!(
         refused("segment.ms", "0"),

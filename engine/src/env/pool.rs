@@ -7,11 +7,12 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use nix::sched::{CpuSet, sched_setaffinity};
+use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
 /// A thread that has had no call for so long ends.
@@ -20,10 +21,10 @@ const IDLE_MAX: Duration = Duration::from_secs(2);
 type Call = Box<dyn FnOnce() + Send>;
 
 /// A pool of blocking threads. They finish its calls and end when it is dropped.
-pub(super) struct Pool(Arc<Shared>);
+pub struct Pool(Arc<Shared>);
 
 struct Shared {
-    threads_max: usize,
+    threads_max: AtomicUsize,
     allowed: CpuSet,
     state: Mutex<State>,
     has_call: Condvar,
@@ -44,10 +45,21 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Pool {
     /// At most `threads_max` threads on the `allowed` processors. They would inherit the shard's otherwise.
-    pub fn new(threads_max: usize, allowed: CpuSet) -> io::Result<Pool> {
+    pub(super) fn new(threads_max: usize, allowed: CpuSet) -> io::Result<Pool> {
+        let threads_max = AtomicUsize::new(threads_max);
         let state = State { threads: 1, ..State::default() }.into();
         let pool = Pool(Arc::new(Shared { threads_max, allowed, state, has_call: Condvar::new() }));
         pool.start_thread(true).map(|()| pool)
+    }
+
+    /// The same on the processors of the calling thread, which should be no shard.
+    pub fn here(threads_max: usize) -> io::Result<Pool> {
+        Pool::new(threads_max, sched_getaffinity(Pid::from_raw(0))?)
+    }
+
+    /// Sets another bound. Threads beyond it end when they are idle.
+    pub fn resize(&self, threads_max: usize) {
+        self.0.threads_max.store(threads_max, Ordering::Relaxed);
     }
 
     fn start_thread(&self, stays: bool) -> io::Result<()> {
@@ -66,8 +78,8 @@ impl Pool {
     fn push(&self, call: Call) {
         let mut state = lock(&self.0.state);
         state.calls.push_back(call);
-        let grows =
-            state.calls.len() + state.busy > state.threads && state.threads < self.0.threads_max;
+        let grows = state.calls.len() + state.busy > state.threads
+            && state.threads < self.0.threads_max.load(Ordering::Relaxed);
         state.threads += usize::from(grows);
         drop(state);
         self.0.has_call.notify_one();
@@ -129,7 +141,7 @@ impl Drop for Pool {
 
 impl std::fmt::Debug for Pool {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "a pool of up to {} threads", self.0.threads_max)
+        write!(f, "a pool of up to {:?} threads", self.0.threads_max)
     }
 }
 

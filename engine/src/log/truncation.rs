@@ -26,10 +26,9 @@ use std::rc::Rc;
 
 use super::holes::Holes;
 use super::syncs::Reached;
-use super::{Inner, Log, Mutant, ReadError, State, Status};
+use super::{Inner, Log, Mutant, Prefix, ReadError, State, Status};
 use crate::checkpoint::Checkpoint;
 use crate::env::{Env, File, Queue};
-use crate::epochs::Epochs;
 use crate::ids::Offset;
 use crate::producers::{Producers, Truncated};
 use crate::segment::index::Index;
@@ -98,7 +97,12 @@ impl<E: Env> Log<E> {
     /// [`Log::truncate_to`]. A crash on the way may leave a part of the old log, or an empty one
     /// where that started.
     pub async fn restart_at(&self, offset: Offset) -> Result<(), TruncateError> {
-        self.work(async move |log| log.restart_at(offset).await).await
+        self.restart_from(Prefix::new(self.config().producer_limits(), offset, None)).await
+    }
+
+    /// The same at the end of a prefix, whose producers and last epoch the log takes in the same durable step.
+    pub async fn restart_from(&self, prefix: Prefix) -> Result<(), TruncateError> {
+        self.work(async move |log| log.restart_from(prefix).await).await
     }
 
     /// Takes the claim, then works in a task that finishes even if the caller stops waiting.
@@ -194,7 +198,8 @@ impl<E: Env> Inner<E> {
         }
         let cut = self.find_cut(offset).await?;
         if cut.end < start {
-            self.empty(&turn, start).await?;
+            let limits = self.state.borrow().config.producer_limits();
+            self.empty(&turn, Prefix::new(limits, start, None)).await?;
             return Ok(start);
         }
         let end = cut.end;
@@ -204,11 +209,11 @@ impl<E: Env> Inner<E> {
         Ok(end)
     }
 
-    async fn restart_at(&self, offset: Offset) -> Result<(), TruncateError> {
+    async fn restart_from(&self, prefix: Prefix) -> Result<(), TruncateError> {
         self.come_to_rest().await?;
         let turn = self.checkpoint_turns.take().await;
         self.ensure_room_for_checkpoints().await?;
-        self.empty(&turn, offset).await
+        self.empty(&turn, prefix).await
     }
 
     /// Finds the cut before the first batch that reaches `offset`, which lies inside the log.
@@ -327,8 +332,9 @@ impl<E: Env> Inner<E> {
         self.or_fail(removed.await)
     }
 
-    /// Makes the log empty, at `offset`.
-    async fn empty(&self, turn: &Turn, offset: Offset) -> Result<(), TruncateError> {
+    /// Makes the log empty, at the end of `prefix`.
+    async fn empty(&self, turn: &Turn, prefix: Prefix) -> Result<(), TruncateError> {
+        let (offset, epochs, producers) = (prefix.end(), prefix.epochs(), prefix.producers);
         let limits = self.state.borrow().config.producer_limits();
         let now = self.snapshot(&self.state.borrow(), 0);
         let first = self.segment_of(Offset::new(now.log_start));
@@ -342,7 +348,11 @@ impl<E: Env> Inner<E> {
             cut: true,
             cleaned: 0,
             committed: 0,
-            producers: Producers::new(limits, first.base).snapshot(),
+            producers: match first.base == offset {
+                // After a crash nothing would tell this log from the finished one.
+                true => producers.snapshot(),
+                false => Producers::new(limits, first.base).snapshot(),
+            },
             ..now
         };
         let anew = Checkpoint {
@@ -351,7 +361,8 @@ impl<E: Env> Inner<E> {
             offset: offset.value(),
             cleaned: offset.value(),
             holes_below: Holes::NONE.below.value(),
-            producers: Producers::new(limits, offset).snapshot(),
+            epochs: epochs.stored(),
+            producers: producers.snapshot(),
             ..emptying.clone()
         };
         self.store_both(turn, emptying).await?;
@@ -361,8 +372,7 @@ impl<E: Env> Inner<E> {
             (state.start, state.end) = (offset, offset);
             (state.cleaned, state.rewritten_for, state.holes) = (offset, offset, Holes::NONE);
             self.committed.set(Offset::ZERO);
-            state.epochs = Epochs::default();
-            state.producers = Producers::new(limits, offset);
+            (state.epochs, state.producers) = (epochs, producers);
         })?;
         let made = async {
             self.remove_indexes(&gone).await?;

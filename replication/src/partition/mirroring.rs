@@ -17,6 +17,7 @@ use engine::producers::transactions::Ending;
 use engine::time::Timestamp;
 
 use super::{Inner, Partition, Refused, Ticket};
+use crate::divergence::View;
 use crate::leader::{Leader, Mode};
 use crate::mirror::{Ask, Copier, Failure, Fetched, Local, Plan, Rules};
 use crate::mutant::Mutant;
@@ -65,7 +66,7 @@ impl<E: Env> Partition<E> {
         (self.0.mode() == Some(Mode::Mirror)).then(|| {
             let (end, log_append_time) = (self.log().end(), Timestamp::NONE);
             let appended = Appended { base: end, end, duplicate: true, log_append_time };
-            Ticket { appended, log_start: self.log().start(), reach: None }
+            Ticket { appended, log_start: self.log_start(), reach: None }
         })
     }
 }
@@ -149,7 +150,11 @@ impl<E: Env> Mirroring<E> {
         if (bytes > 0 || plan.restart.is_some()) && !self.apply(&plan, bytes, fetched.end).await? {
             return Ok(0);
         }
-        if let Some(to) = self.decide(|copier, local| copier.trim(fetched, local)) {
+        let start = self.partition.log_start();
+        let trim = |copier: &mut Copier, local: &Local<'_>| {
+            copier.trim(fetched, &Local { view: View { start, ..local.view }, ..*local })
+        };
+        if let Some(to) = self.decide(trim) {
             self.trim(to);
         }
         Ok(bytes)
@@ -195,6 +200,7 @@ impl<E: Env> Mirroring<E> {
         if let Some(start) = plan.restart {
             let restarted = log.restart_at(start).await;
             if log.start() == log.end() {
+                self.partition.want_start(log.start());
                 inner.lead_with(|leader| leader.on_restarted(log.end(), inner.env.now()));
                 inner.await_durable();
             }
@@ -252,11 +258,17 @@ impl<E: Env> Inner<E> {
         if let Some(leader) = self.replica.borrow_mut().leader_mut() {
             if is_mirror {
                 leader.set_mode(Mode::Mirror);
-            } else if leader.epoch().generation() > 0 {
+            } else if leader.epoch().generation() > 0 || self.lacks_markers() {
                 leader.set_mode(Mode::Promoted);
             }
         }
         self.finish_promotion();
+    }
+
+    /// Whether a transaction is open that began in the tier. It had ended before the upload, so its marker was lost.
+    fn lacks_markers(&self) -> bool {
+        let first = self.log.with_producers(|all| all.open_transactions().next());
+        self.tier().zip(first).is_some_and(|(tier, open)| tier.extent.has(open.first))
     }
 
     /// Readers of committed records must not have to wait for a producer.
@@ -276,7 +288,7 @@ impl<E: Env> Inner<E> {
         }
         let epoch = self.replica.borrow().epoch();
         let inherited = self.inherited_transactions(epoch);
-        let aborted = inherited.into_iter().try_for_each(|producer| self.abort(producer, epoch));
+        let aborted = inherited.into_iter().try_for_each(|producer| self.end(producer, epoch));
         self.lead_with(|leader| leader.on_append(self.log.end(), self.env.now()));
         self.await_durable();
         aborted?;
@@ -287,9 +299,12 @@ impl<E: Env> Inner<E> {
         Ok(())
     }
 
-    /// The producers whose open transaction began in an earlier generation.
+    /// The producers whose open transaction began in an earlier generation, or in the tier.
     fn inherited_transactions(&self, own: LeaderEpoch) -> Vec<Producer> {
         let is_inherited = |first: Offset| {
+            if self.tier().is_some_and(|tier| tier.extent.has(first)) {
+                return true;
+            }
             // The transaction's first records may have been deleted.
             let first = first.max(self.log.start());
             let epoch = self.log.with_epochs(|epochs| epochs.epoch_at(first));
@@ -303,8 +318,16 @@ impl<E: Env> Inner<E> {
         })
     }
 
-    fn abort(&self, producer: Producer, epoch: LeaderEpoch) -> Result<(), AppendError> {
-        let marker = BatchBuilder::marker(Marker::Abort, producer, NO_COORDINATOR, self.env.wall());
+    /// Aborts a transaction, unless the tier knows that it was committed.
+    fn end(&self, producer: Producer, epoch: LeaderEpoch) -> Result<(), AppendError> {
+        let open = self
+            .log
+            .with_producers(|all| all.open_transactions().find(|it| it.producer == producer.id));
+        let was_committed = self.tier().zip(open).is_some_and(|(tier, open)| {
+            tier.extent.has(open.first) && tier.extent.committed.contains(&producer.id)
+        });
+        let outcome = if was_committed { Marker::Commit } else { Marker::Abort };
+        let marker = BatchBuilder::marker(outcome, producer, NO_COORDINATOR, self.env.wall());
         let bytes = marker.build().expect("nothing is compressed");
         let marker = check_trusted(&bytes).expect("it was just built");
         // No coordinator of the source fences this marker.
@@ -316,7 +339,7 @@ impl<E: Env> Inner<E> {
         };
         self.log.append_marker(&marker, &ending, epoch)?;
         self.log.hurry();
-        tracing::info!(id = %self.log.identity(), producer = %producer.id, "a transaction of the source is aborted");
+        tracing::info!(id = %self.log.identity(), producer = %producer.id, ?outcome, "an inherited transaction is ended");
         Ok(())
     }
 }

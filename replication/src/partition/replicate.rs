@@ -8,7 +8,7 @@ use std::time::Duration;
 use engine::batch::{Checked, check_trusted};
 use engine::env::{Env, Queue, Slice};
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
-use engine::log::{AppendError, Chunk, Limit, ReadError, ReplicateError};
+use engine::log::{AppendError, Chunk, Limit, Prefix, ReadError, ReplicateError};
 
 use super::newcomers::Newcomers;
 use super::notices::Copied;
@@ -61,6 +61,8 @@ pub enum Accepted {
 enum Preparation {
     Truncate(Offset),
     Restart(Offset),
+    /// A log with a tier restarts only at its frontier, where the producers are known.
+    RestartAtTier(Result<Box<Prefix>, String>),
     AdmitHoles,
     /// The empty log takes the batch in which it starts. The offset is the leader's high watermark.
     BeginWith(Copied, Offset),
@@ -99,7 +101,7 @@ impl<E: Env> Partition<E> {
     pub fn head(&self) -> Head {
         let by_others = self.0.replica.borrow().leader().map_or(Offset::ZERO, Leader::cleaned);
         let cleaned = by_others.min(self.log().cleaned());
-        let (high_watermark, log_start) = (self.high_watermark(), self.log().start());
+        let (high_watermark, log_start) = (self.high_watermark(), self.log_start());
         let is_uncompacted = !self.log().config().compacts && !self.log().may_have_holes();
         Head { high_watermark, log_start, cleaned, is_uncompacted, aged: self.log().aged() }
     }
@@ -191,6 +193,9 @@ impl<E: Env> Partition<E> {
         }
         let _turn = partition.turn.take().await;
         let (epoch, answer) = (delivery.leader_epoch, &delivery.answer);
+        if self.is_displaced(false) && self.followed().is_some() {
+            return self.pause_for(Preparation::Restart(Offset::ZERO));
+        }
         let step = partition.view(|replica, view| replica.on_answer(epoch, answer, view));
         let accepted = match step {
             Step::Ignore => Accepted::Ignored,
@@ -296,11 +301,20 @@ impl<E: Env> Partition<E> {
 
     /// Leaves the stream until a task has prepared the log. One election may need that for thousands of
     /// logs, and the other partitions of the stream must not wait. A new role cancels a task that still waits.
-    fn pause_for(&self, preparation: Preparation) -> Accepted {
+    fn pause_for(&self, mut preparation: Preparation) -> Accepted {
         self.0.is_paused.set(true);
         let (this, role_ended) = (self.clone(), self.0.ended.borrow().clone());
         self.0.env.spawn(Queue::Replication, async move {
             let Inner { env, log, notices, .. } = &*this.0;
+            if let Some(tier) =
+                this.0.tier().filter(|_| matches!(preparation, Preparation::Restart(_)))
+            {
+                // The leader knows a later tier, which is on its way here.
+                if (log.start(), log.end()) == (tier.extent.frontier(), tier.extent.frontier()) {
+                    env.sleep_until(env.now().after(STALLED_PAUSE)).await;
+                }
+                preparation = Preparation::RestartAtTier((tier.load)().await.map(Box::new));
+            }
             let turns = (notices.turn_to_prepare().await, this.0.turn.take().await);
             if role_ended.get() || !log.is_open() {
                 return;
@@ -331,6 +345,11 @@ impl<E: Env> Partition<E> {
                 let restarted = self.log().restart_at(at).await;
                 restarted.map(|()| self.0.replica.borrow_mut().on_restarted()).map_err(Box::from)
             }
+            Preparation::RestartAtTier(Ok(prefix)) => {
+                let restarted = self.log().restart_from(*prefix).await;
+                restarted.map(|()| self.0.replica.borrow_mut().on_restarted()).map_err(Box::from)
+            }
+            Preparation::RestartAtTier(Err(why)) => Err(why.into()),
             Preparation::BeginWith(batch, high_watermark) => {
                 self.begin_with(&batch.1, high_watermark).await
             }
