@@ -14,6 +14,7 @@ use crate::records::Record;
 use access::{Access, AccessChange};
 use links::{LinkRecord, Links};
 use map::SharedMap;
+use tiers::{TierRecord, Tiers, is_tiered};
 use usage::{Amounts, Measure, Part, Usage};
 
 pub mod access;
@@ -25,6 +26,7 @@ pub mod map;
 mod partition;
 mod partitions;
 pub mod quota;
+pub mod tiers;
 pub mod usage;
 
 pub use broker::{Broker, DirectoryId, Endpoint, Incarnation};
@@ -152,6 +154,7 @@ pub struct Cluster {
     groups: SharedMap<Arc<str>, Arc<Overrides>>,
     access: Arc<Access>,
     links: Arc<Links>,
+    tiers: Tiers,
     usage: Usage,
     /// Every record that created, grew or deleted a topic is below this offset.
     topics_changed: Offset,
@@ -169,6 +172,7 @@ impl PartialEq for Cluster {
             && self.groups.iter().eq(other.groups.iter())
             && self.access.changes().eq(other.access.changes())
             && self.links.records().eq(other.links.records())
+            && self.tiers.records().eq(other.tiers.records())
             && self.usage == other.usage
             && self.last_broker_epoch == other.last_broker_epoch
             && self.next_producer_id == other.next_producer_id
@@ -331,6 +335,11 @@ impl Cluster {
         &self.links
     }
 
+    /// The records that its partitions have in a bucket.
+    pub fn tiers(&self) -> &Tiers {
+        &self.tiers
+    }
+
     /// Its ACLs.
     pub fn acls(&self) -> &acl::Acls {
         &self.access.acls
@@ -376,7 +385,17 @@ impl Cluster {
     pub fn apply(&mut self, at: Offset, record: &Record) {
         let sized = |part| (self.touched_size(&part, record), part);
         let parts = Vec::from_iter(self.resized_by(record).into_iter().map(sized));
+        let tiered = |it: &Cluster| match record {
+            Record::TopicDeleted { topic } | Record::TopicOverridesChanged { topic, .. } => {
+                it.by_id.get(topic).filter(|it| is_tiered(&it.overrides)).map(|it| it.id)
+            }
+            _ => None,
+        };
+        let was_tiered = tiered(self);
         self.change(at, record);
+        if let Some(topic) = was_tiered.filter(|_| tiered(self).is_none()) {
+            self.tiers.end(topic, at);
+        }
         for (before, part) in parts {
             self.usage.resize(&before, &self.touched_size(&part, record));
         }
@@ -469,6 +488,7 @@ impl Cluster {
             Record::OwnerChanged { .. } => {}
             Record::AccessChanged(change) => Arc::make_mut(&mut self.access).apply(change),
             Record::LinkChanged(change) => Arc::make_mut(&mut self.links).apply(change),
+            Record::TierChanged(change) => self.tiers.apply(change),
             Record::TopicDeleted { topic } => self.delete_topic(*topic),
             Record::TopicPurged { topic, broker } => self.purge_topic(*topic, *broker),
             Record::ProducerIdsAllocated { next, .. } => {
@@ -641,6 +661,7 @@ impl Cluster {
         parts.access.iter().for_each(|change| access.apply(change));
         let links = Arc::make_mut(&mut cluster.links);
         parts.links.iter().for_each(|change| links.apply(change));
+        parts.tiers.iter().for_each(|change| cluster.tiers.apply(change));
         cluster
     }
 }
@@ -655,6 +676,7 @@ pub(crate) struct Parts {
     pub groups: Vec<(String, Overrides)>,
     pub access: Vec<AccessChange>,
     pub links: Vec<LinkRecord>,
+    pub tiers: Vec<TierRecord>,
     pub last_broker_epoch: BrokerEpoch,
     pub next_producer_id: ProducerId,
 }

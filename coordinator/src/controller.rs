@@ -51,6 +51,7 @@ mod reports;
 mod request;
 mod rules;
 mod sweeps;
+mod tiers;
 mod topics;
 pub(crate) mod wire;
 
@@ -65,6 +66,7 @@ pub use refusal::{Refusal, Why};
 pub use report::{DirReport, DirState, LogEnd, LogReport, Report};
 pub use request::*;
 pub use rules::Rules;
+pub use tiers::TierChange;
 
 /// The controller machine. See [`Machine`].
 pub enum Controller {}
@@ -140,6 +142,9 @@ impl Machine for Controller {
             }
             Request::AlterLink { name, change } => {
                 Reply::AlteredLink(links::alter(seen, &mut soft.position, name, change, records))
+            }
+            Request::AlterTier(change) => {
+                Reply::AlteredTier(tiers::alter(seen, &mut soft.position, *change, records))
             }
             Request::AllocateProducerIds { broker, epoch } => Reply::AllocatedProducerIds(
                 producer_ids::allocate(seen.hard, broker, epoch, records),

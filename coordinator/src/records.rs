@@ -13,6 +13,7 @@ use engine::ids::{BrokerEpoch, BrokerId, PartitionIndex, ProducerId, TopicId};
 
 use crate::cluster::access::AccessChange;
 use crate::cluster::links::LinkRecord;
+use crate::cluster::tiers::TierRecord;
 use crate::cluster::usage::{Owner, Part};
 use crate::cluster::{Broker, BrokerChange, ClusterId, Partition, Topic};
 use crate::machine::Stored;
@@ -20,6 +21,7 @@ use crate::machine::Stored;
 mod layout;
 pub(crate) mod layout_access;
 pub(crate) mod layout_links;
+pub(crate) mod layout_tiers;
 mod layout_v2;
 pub mod snapshot;
 
@@ -106,6 +108,8 @@ pub enum Record {
     AccessChanged(AccessChange),
     /// A link or a mirror topic changed. It waits for `link.version` 1.
     LinkChanged(LinkRecord),
+    /// A partition's records in a bucket changed. It waits for `tier.version` 1.
+    TierChanged(TierRecord),
     /// A topic was deleted. The brokers of its replicas must remove its files.
     TopicDeleted {
         /// The topic.

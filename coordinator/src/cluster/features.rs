@@ -59,6 +59,9 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// The feature that says whether the metadata may hold [links](super::links).
 pub const LINK_VERSION: &str = "link.version";
 
+/// The feature that says whether the metadata may hold [tiers](super::tiers).
+pub const TIER_VERSION: &str = "tier.version";
+
 /// Listed by a broker whose own file raises `log.flush.interval.messages`. It is never finalized. Controllers of
 /// all releases store it with the registration.
 pub const UNSYNCED_BY_DEFAULT: &str = "ringbolt.unsynced.by.default";
@@ -66,6 +69,9 @@ pub const UNSYNCED_BY_DEFAULT: &str = "ringbolt.unsynced.by.default";
 /// Listed in the same way by a broker whose last run did not stop cleanly. Its heartbeats report the logs that an
 /// election waits for.
 pub const STARTED_UNCLEAN: &str = "ringbolt.started.unclean";
+
+/// Listed in the same way by a broker that has a bucket.
+pub const HAS_BUCKET: &str = "ringbolt.has.bucket";
 
 const fn feature(name: &'static str, min: i16, max: i16, initial: i16) -> Feature {
     Feature { name, range: FeatureRange { min, max }, initial }
@@ -80,6 +86,7 @@ pub const FEATURES: &[Feature] = &[
     feature(LINK_VERSION, 0, 1, 1),
     feature(METADATA_VERSION, 7, 29, 29),
     feature(SHARE_VERSION, 0, 2, 2),
+    feature(TIER_VERSION, 0, 1, 1),
     feature(TRANSACTION_VERSION, 0, 2, 2),
 ];
 

@@ -244,6 +244,7 @@ fn alter_topic(
         return Err(Refusal::new(Why::ConfigInvalid, message));
     }
     let topic = topic.ok_or_else(unknown_topic)?;
+    super::tiers::check_settings(seen.hard, &topic.name, &before, &after)?;
     durability::check_change(
         seen,
         topic,

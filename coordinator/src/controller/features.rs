@@ -8,7 +8,7 @@ use super::{Controller, FeatureUpdate, Mutant, Refusal, Registration, UpgradeKin
 use crate::cluster::Cluster;
 use crate::cluster::features::{
     FEATURES, FeatureRange, LINK_VERSION, METADATA_VERSION, NO_WAY_BACK, SHARE_VERSION, SILENT,
-    feature_named,
+    TIER_VERSION, feature_named,
 };
 use crate::machine::Observed;
 use crate::records::Record;
@@ -155,6 +155,9 @@ fn check(cluster: &Cluster, update: &FeatureUpdate) -> Result<(), Refusal> {
     }
     if name == LINK_VERSION && *level < present {
         return refuse("The metadata log may hold links, which older releases cannot read.".into());
+    }
+    if name == TIER_VERSION && *level < present {
+        return refuse("The metadata log may hold tiers, which older releases cannot read.".into());
     }
     if name == METADATA_VERSION
         && *kind == UpgradeKind::SafeDowngrade

@@ -9,7 +9,7 @@ use engine::ids::{
 
 use engine::time::Timestamp;
 
-use super::{AccessEdit, Edited, LinkChange, Refusal};
+use super::{AccessEdit, Edited, LinkChange, Refusal, TierChange};
 use crate::cluster::features::FeatureRange;
 use crate::cluster::usage::Owner;
 use crate::cluster::{
@@ -76,6 +76,8 @@ pub enum Request {
         /// The change.
         change: LinkChange,
     },
+    /// Change a tier. Controllers without `tier.version` cannot read this.
+    AlterTier(Box<TierChange>),
     /// Give a broker a block of producer ids.
     AllocateProducerIds {
         /// The broker.
@@ -204,6 +206,8 @@ pub enum Reply {
     AlteredAccess(Vec<Result<Edited, Refusal>>),
     /// To `AlterLink`: one per distinct topic, or a refusal of the whole change.
     AlteredLink(Result<AlteredMirrors, Refusal>),
+    /// To `AlterTier`.
+    AlteredTier(Result<(), Refusal>),
     /// To `AllocateProducerIds`.
     AllocatedProducerIds(Result<ProducerIdBlock, Refusal>),
     /// To `Heartbeat`.

@@ -156,6 +156,7 @@ fn create_one(
     }
     taking.settings.check(new.overrides.iter().filter_map(|(_, value)| value.as_ref()))?;
     let overrides = configs::of_new_topic(seen, &new.overrides)?;
+    super::tiers::check_settings(seen.hard, &new.name, &Overrides::new(), &overrides)?;
     let mut placed = place_new(taking, &new, *position)?;
     if !taking.is_internal {
         taking.settings.take("", &Overrides::new(), &overrides)?;

@@ -16,6 +16,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 use super::Record;
 use super::layout_access::AccessChangeV1;
 use super::layout_links::LinkRecordV1;
+use super::layout_tiers::TierRecordV1;
 use super::layout_v2::{
     BrokerChangedV1, BrokerRegisteredV2, BrokerUnregisteredV1, BrokerV2, FeatureChangedV1,
     PartitionV2, PartitionsAddedV2, PartitionsChangedV1, TopicCreatedV2, TopicV2,
@@ -81,6 +82,7 @@ kinds! {
     14 1 AccessChangeV1 since 27;
     15 1 OwnerChangedV1 since 29;
     16 1 LinkRecordV1 since 7;
+    17 1 TierRecordV1 since 7;
 }
 
 /// A struct that stands in the log under a type and a version.
@@ -246,6 +248,7 @@ pub(super) fn archive(record: &Record) -> (u8, u16, AlignedVec) {
         Record::OwnerChanged { part, owner } => written(&OwnerChangedV1::from((part, owner))),
         Record::AccessChanged(change) => written(&change.plain()),
         Record::LinkChanged(change) => written(&change.plain()),
+        Record::TierChanged(change) => written(&change.plain()),
         Record::TopicDeleted { topic } => written(&TopicDeletedV1 { topic: *topic.bytes() }),
         Record::TopicPurged { topic, broker } => {
             written(&TopicPurgedV1 { topic: *topic.bytes(), broker: broker.0 })

@@ -21,6 +21,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 use super::layout::{self, BrokerV1, OwnerChangedV1, TopicV1};
 use super::layout_access::AccessChangeV1;
 use super::layout_links::LinkRecordV1;
+use super::layout_tiers::TierRecordV1;
 use super::layout_v2::{BrokerV2, TopicV2};
 use crate::cluster::features::{GROUP_SETTINGS, METADATA_VERSION};
 use crate::cluster::{Broker, Cluster, ClusterId, DeletedTopic, Overrides, Parts, Topic};
@@ -28,7 +29,7 @@ use crate::controller::wire::plain::Plain;
 
 const MAGIC: &[u8; 8] = b"ringmeta";
 /// The newest layout; all up to it are read. A layout is written only when every node can read it.
-const VERSION: u32 = 6;
+const VERSION: u32 = 7;
 const HEADER_BYTES: usize = 32;
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -79,6 +80,12 @@ struct SnapshotV6 {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
+struct SnapshotV7 {
+    rest: SnapshotV6,
+    tiers: Vec<TierRecordV1>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
 struct DeletedV1 {
     id: [u8; 16],
     name: String,
@@ -126,10 +133,15 @@ pub fn encode(cluster: &Cluster, offset: Offset) -> Vec<u8> {
     // There are none of these before the cluster has switched them on.
     let access: Vec<_> = cluster.access().changes().map(|change| change.plain()).collect();
     let links = Vec::from_iter(cluster.links().records().map(|record| record.plain()));
+    let tiers = Vec::from_iter(cluster.tiers().records().map(|record| record.plain()));
     let (version, archive) = match known {
+        _ if !tiers.is_empty() => {
+            let rest = SnapshotV4 { rest: SnapshotV3 { rest, groups }, access };
+            (VERSION, layout::write(&SnapshotV7 { rest: SnapshotV6 { rest, links }, tiers }))
+        }
         _ if !links.is_empty() => {
             let rest = SnapshotV4 { rest: SnapshotV3 { rest, groups }, access };
-            (VERSION, layout::write(&SnapshotV6 { rest, links }))
+            (6, layout::write(&SnapshotV6 { rest, links }))
         }
         _ if !access.is_empty() => {
             (4, layout::write(&SnapshotV4 { rest: SnapshotV3 { rest, groups }, access }))
@@ -177,11 +189,16 @@ pub fn decode(bytes: &[u8]) -> Result<(Cluster, Offset), SnapshotError> {
         3 => layout::read::<SnapshotV3>(archive).map(Parts::from),
         4 => layout::read(archive).and_then(with_access),
         5 => layout::read(archive).and_then(|SnapshotV5 { rest, .. }| with_access(rest)),
-        _ => layout::read(archive).and_then(|SnapshotV6 { rest, links }| {
-            Ok(Parts { links: Plain::of(links)?, ..with_access(rest)? })
+        6 => layout::read(archive).and_then(with_links),
+        _ => layout::read(archive).and_then(|SnapshotV7 { rest, tiers }| {
+            Ok(Parts { tiers: Plain::of(tiers)?, ..with_links(rest)? })
         }),
     };
     Ok((Cluster::restore(parts.map_err(SnapshotError::Corrupt)?, offset), offset))
+}
+
+fn with_links(all: SnapshotV6) -> Result<Parts, String> {
+    Ok(Parts { links: Plain::of(all.links)?, ..with_access(all.rest)? })
 }
 
 fn with_access(all: SnapshotV4) -> Result<Parts, String> {
@@ -207,6 +224,7 @@ impl From<SnapshotV1> for Parts {
             groups: Vec::new(),
             access: Vec::new(),
             links: Vec::new(),
+            tiers: Vec::new(),
             last_broker_epoch: BrokerEpoch(snapshot.last_broker_epoch),
             next_producer_id: ProducerId(snapshot.next_producer_id),
         }
@@ -224,6 +242,7 @@ impl From<SnapshotV2> for Parts {
             groups: Vec::new(),
             access: Vec::new(),
             links: Vec::new(),
+            tiers: Vec::new(),
             last_broker_epoch: BrokerEpoch(snapshot.last_broker_epoch),
             next_producer_id: ProducerId(snapshot.next_producer_id),
         }

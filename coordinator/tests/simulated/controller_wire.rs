@@ -47,6 +47,41 @@ fn every_reply_comes_back_as_it_was() {
 }
 
 #[test]
+fn changes_of_tiers_come_back_and_their_entries_keep_their_layout() {
+    use coordinator::cluster::tiers::Tier;
+    use coordinator::controller::{NewTopic, TierChange};
+    use engine::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
+    let (mut tier, topic, leader_epoch) = (Tier::default(), TopicId::random(1, 2), LeaderEpoch(3));
+    [tier.version, tier.start, tier.end, tier.since] = [4, 5, 60, 2].map(Offset::new);
+    (tier.manifest, tier.producers) = ("meta/a.manifest".into(), "meta/b.producers".into());
+    (tier.bytes, tier.objects, tier.oldest, tier.newest_ms) = (7, 8, (Offset::new(9), 10, 11), 12);
+    (tier.epochs, tier.committed) = (vec![(leader_epoch, tier.start)], vec![ProducerId(13)]);
+    let stored = tier.encode();
+    assert_eq!((stored.len(), engine::crc::crc32c(&stored)), (168, 1_613_109_370));
+    assert_eq!(Tier::decode(&stored).as_ref(), Ok(&tier));
+    let (id, to, tier) = (
+        TopicPartition { topic, partition: PartitionIndex(1) },
+        tier.end,
+        std::sync::Arc::new(tier),
+    );
+    let (assignments, overrides) = Default::default();
+    let new =
+        NewTopic { name: "a".into(), partitions: 1, replication_factor: 2, assignments, overrides };
+    for change in [
+        TierChange::Commit { id, leader_epoch, previous: Some(to), tier: tier.clone() },
+        TierChange::Commit { id, leader_epoch, previous: None, tier: tier.clone() },
+        TierChange::Delete { id, leader_epoch, to },
+        TierChange::Purged { topic, below: to },
+        TierChange::Restore { topic: new, tiers: vec![tier] },
+    ] {
+        let request = Request::AlterTier(Box::new(change));
+        assert_eq!(Request::decode(&request.encode()), Ok(request));
+    }
+    let reply = Reply::AlteredTier(Ok(()));
+    assert_eq!(Reply::decode(&reply.encode()), Ok(reply));
+}
+
+#[test]
 fn a_request_is_no_reply_and_neither_is_nothing() {
     for (request, reply) in requests(1).zip(replies(1)) {
         assert_eq!(Reply::decode(&request.encode()), Err(SealError::Foreign));

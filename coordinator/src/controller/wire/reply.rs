@@ -31,6 +31,7 @@ layout! {
         LostReplicas(partitions: Result<Vec<([u8; 16], i32)>, RefusalV1>),
         AlteredAccess(edits: Vec<Result<EditedV1, RefusalV1>>),
         AlteredLink(topics: Result<Named, RefusalV1>),
+        AlteredTier(done: Result<(), RefusalV1>),
     }
 
     struct EditedV1 of Edited {

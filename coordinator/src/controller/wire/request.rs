@@ -3,12 +3,19 @@
 use super::super::{
     AccessEdit, Assignment, Change, ConfigChange, Edit, ElectionKind, FeatureUpdate, Heartbeat,
     IsrChange, LinkChange, Loss, MorePartitions, NewTopic, Reassignment, Registration, Request,
-    SourceTopic, TopicRef, Transition, UpgradeKind,
+    SourceTopic, TierChange, TopicRef, Transition, UpgradeKind,
 };
-use super::plain::{Plain, layout};
+use super::plain::{Plain, layout, wraps};
 use crate::cluster::acl::Filter;
 use crate::records::layout_access::{AclV1, CredentialV1, EntityV1, TokenV1};
 use crate::records::layout_links::LinkV1;
+use crate::records::layout_tiers::TierV1;
+
+// Boxed: the size of a request's layout must not change.
+wraps! {
+    Box<TierChange> = Box<TierChangeV1>:
+        |change| Box::new(TierChange::plain(change)), |change| Box::new(TierChange::of(*change)?);
+}
 
 layout! {
     enum RequestV1 of Request {
@@ -30,6 +37,14 @@ layout! {
         LostReplicas { broker: i32, epoch: i64, partitions: Vec<([u8; 16], i32)>, } beside are_gone,
         AlterAccess { edits: Vec<AccessEditV1>, validate_only: bool, },
         AlterLink { name: String, change: LinkChangeV1, },
+        AlterTier(change: Box<TierChangeV1>),
+    }
+
+    enum TierChangeV1 of TierChange {
+        Commit { id: ([u8; 16], i32), leader_epoch: i32, previous: Option<i64>, tier: TierV1, },
+        Delete { id: ([u8; 16], i32), leader_epoch: i32, to: i64, },
+        Purged { topic: [u8; 16], below: i64, },
+        Restore { topic: NewTopicV1, tiers: Vec<TierV1>, },
     }
 
     enum LinkChangeV1 of LinkChange {

@@ -38,6 +38,7 @@ pub fn number_of_request(request: &Request) -> u8 {
         Request::AlterGroupConfigs { .. } => 14,
         Request::LostReplicas { .. } => 15,
         Request::AlterLink { .. } => unreachable!("links/cases.rs has it"),
+        Request::AlterTier(_) => unreachable!("controller_wire.rs has it"),
         Request::AlterAccess { .. } => unreachable!("src/controller/access/tests.rs has it"),
     }
 }
@@ -61,6 +62,7 @@ pub fn number_of_reply(reply: &Reply) -> u8 {
         Reply::NewTerms(_) => 13,
         Reply::LostReplicas(_) => 14,
         Reply::AlteredLink(_) => unreachable!("links/cases.rs has it"),
+        Reply::AlteredTier(_) => unreachable!("controller_wire.rs has it"),
         Reply::AlteredAccess(_) => unreachable!("src/controller/access/tests.rs has it"),
     }
 }

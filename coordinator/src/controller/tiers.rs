@@ -1,0 +1,205 @@
+//! Changes of [tiers](crate::cluster::tiers), and the rules for the settings of tiered topics.
+//!
+//! **Fenced**: a commit counts only from the present leader epoch, and as the successor of the present version. So a
+//! bucket needs no conditional write, and an object that was written for an earlier version can never be committed.
+
+use std::sync::Arc;
+
+use engine::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use engine::mutants::is_active;
+
+use super::placement::Position;
+use super::topics::{self, unknown_topic};
+use super::{Controller, NewTopic, Refusal, Why, is_internal};
+use crate::cluster::features::{HAS_BUCKET, TIER_VERSION};
+use crate::cluster::tiers::{REMOTE_STORAGE, Tier, TierMutant, TierRecord, is_on, is_tiered};
+use crate::cluster::{Cluster, Overrides, Partition, Topic};
+use crate::machine::Observed;
+use crate::records::Record;
+
+const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+
+/// A change of tiers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TierChange {
+    /// A leader replaces its partition's entry. The start never falls.
+    Commit {
+        /// The partition.
+        id: TopicPartition,
+        /// The sender's leader epoch.
+        leader_epoch: LeaderEpoch,
+        /// The version that it builds on; `None` for the first entry.
+        previous: Option<Offset>,
+        /// The new entry.
+        tier: Arc<Tier>,
+    },
+    /// A leader raises the log start.
+    Delete {
+        /// The partition.
+        id: TopicPartition,
+        /// The sender's leader epoch.
+        leader_epoch: LeaderEpoch,
+        /// The first offset to keep.
+        to: Offset,
+    },
+    /// A broker has deleted the objects of one of [`Tiers::purges`](crate::cluster::tiers::Tiers::purges).
+    Purged {
+        /// The topic.
+        topic: TopicId,
+        /// The metadata offset of that purge.
+        below: Offset,
+    },
+    /// Creates a topic whose partitions begin with these tiers.
+    Restore {
+        /// The topic.
+        topic: NewTopic,
+        /// One for each partition.
+        tiers: Vec<Arc<Tier>>,
+    },
+}
+
+impl TierChange {
+    /// Refuses every change until all nodes can read it. Brokers check this before they send one.
+    pub fn check_enabled(cluster: &Cluster) -> Result<(), Refusal> {
+        if cluster.feature(TIER_VERSION) >= 1 {
+            return Ok(());
+        }
+        let message = format!(
+            "Tiered storage needs {TIER_VERSION} 1. When all nodes run this release: ringbolt cluster \
+             upgrade --feature {TIER_VERSION}"
+        );
+        Err(Refusal::new(Why::FeatureUnsupported, message))
+    }
+}
+
+pub(super) fn alter(
+    seen: Observed<'_, Controller>,
+    position: &mut Position,
+    change: TierChange,
+    records: &mut Vec<Record>,
+) -> Result<(), Refusal> {
+    TierChange::check_enabled(seen.hard)?;
+    let is_unfenced = is_active(TierMutant::CommitsUnfenced);
+    let stale = || Refusal::new(Why::InvalidUpdateVersion, "The tier has changed meanwhile.");
+    let record = match change {
+        TierChange::Commit { id, leader_epoch, previous, tier } => {
+            let before = entry(seen.hard, id, Some(leader_epoch).filter(|_| !is_unfenced))?;
+            let follows = before.is_none_or(|it| it.version < tier.version && it.end <= tier.end);
+            if (before.map(|it| it.version) != previous || !follows) && !is_unfenced {
+                return Err(stale());
+            }
+            let start = before.map_or(tier.start, |before| before.start.max(tier.start));
+            TierRecord::Set { id, tier: Arc::new(Tier { start, ..Arc::unwrap_or_clone(tier) }) }
+        }
+        TierChange::Delete { id, leader_epoch, to } => {
+            let before = entry(seen.hard, id, Some(leader_epoch))?.ok_or_else(stale)?;
+            if to <= before.start {
+                return Ok(());
+            }
+            TierRecord::Set { id, tier: Arc::new(Tier { start: to, ..before.clone() }) }
+        }
+        TierChange::Purged { topic, below } => {
+            if !seen.hard.tiers().purges().any(|purge| purge == (topic, below)) {
+                return Ok(());
+            }
+            TierRecord::Purge { topic, below: None }
+        }
+        TierChange::Restore { topic, tiers } => {
+            return restore(seen, position, topic, tiers, records);
+        }
+    };
+    records.push(Record::TierChanged(record));
+    Ok(())
+}
+
+/// The entry of a tiered partition that is in this leader epoch.
+fn entry(
+    cluster: &Cluster,
+    id: TopicPartition,
+    leader_epoch: Option<LeaderEpoch>,
+) -> Result<Option<&Tier>, Refusal> {
+    let topic = cluster.topic_by_id(id.topic).filter(|topic| is_tiered(&topic.overrides));
+    let partition = topic.and_then(|it| it.partition(id.partition)).ok_or_else(unknown_topic)?;
+    if leader_epoch.is_some_and(|epoch| epoch != partition.leader_epoch) {
+        return Err(Refusal::new(Why::FencedLeaderEpoch, "The leader epoch is over."));
+    }
+    Ok(cluster.tiers().get(id).map(|tier| &**tier))
+}
+
+/// As after the promotion of a mirror, the partitions lead in a later generation of epochs than their records have.
+fn restore(
+    seen: Observed<'_, Controller>,
+    position: &mut Position,
+    topic: NewTopic,
+    tiers: Vec<Arc<Tier>>,
+    records: &mut Vec<Record>,
+) -> Result<(), Refusal> {
+    let next =
+        |tier: &Arc<Tier>| tier.epochs.last().map_or(LeaderEpoch(0), |it| it.0).next_generation();
+    let epochs: Option<Vec<_>> = tiers.iter().map(next).collect();
+    let epochs =
+        epochs.ok_or_else(|| Refusal::new(Why::LimitReached, "A leader epoch is too high."))?;
+    let created = topics::create(seen, position, vec![topic], false, &mut Vec::new()).pop();
+    let topic = Arc::unwrap_or_clone(created.expect("one was asked for").1?.topic);
+    if topic.partitions.len() != tiers.len() || !is_tiered(&topic.overrides) {
+        let message = format!("A restore needs {REMOTE_STORAGE}, and a tier for each partition.");
+        return Err(Refusal::new(Why::RequestInvalid, message));
+    }
+    let ids =
+        topic.partitions().map(|(partition, _)| TopicPartition { topic: topic.id, partition });
+    let entries = ids.zip(tiers).map(|(id, tier)| {
+        // Versions are offsets of the metadata log that has them.
+        let tier = Arc::new(Tier { version: Offset::ZERO, ..Arc::unwrap_or_clone(tier) });
+        Record::TierChanged(TierRecord::Set { id, tier })
+    });
+    let entries = Vec::from_iter(entries);
+    let placed = topic.partitions.iter().zip(epochs);
+    let partitions =
+        Vec::from_iter(placed.map(|(it, leader_epoch)| Partition { leader_epoch, ..it.clone() }));
+    records.push(Record::TopicCreated(Arc::new(Topic { partitions: partitions.into(), ..topic })));
+    records.extend(entries);
+    Ok(())
+}
+
+/// Refuses a topic's change of overrides from `before` to `after` that tiered storage cannot honour.
+pub(super) fn check_settings(
+    cluster: &Cluster,
+    name: &str,
+    before: &Overrides,
+    after: &Overrides,
+) -> Result<(), Refusal> {
+    let invalid = |message: String| Err(Refusal::new(Why::ConfigInvalid, message));
+    if !is_tiered(after) {
+        if is_tiered(before) && !is_on(after, DELETE_ON_DISABLE) {
+            return invalid(format!(
+                "Switching {REMOTE_STORAGE} off deletes the records in the bucket. To do that, set \
+                 {DELETE_ON_DISABLE}=true. To keep them and stop uploads, set remote.log.copy.disable=true."
+            ));
+        }
+        return Ok(());
+    }
+    if !is_tiered(before) {
+        if let Some(broker) = cluster.brokers().find(|it| !it.features.contains_key(HAS_BUCKET)) {
+            return invalid(format!(
+                "Tiered storage is off on broker {}: it needs remote.log.storage.system.enable=true and a bucket.",
+                broker.id
+            ));
+        }
+        TierChange::check_enabled(cluster)?;
+    }
+    let of_all = || cluster.broker_overrides(None)?.get("log.cleanup.policy");
+    let policy = after.get("cleanup.policy").or_else(of_all);
+    if is_internal(name) || policy.is_some_and(|policy| policy.contains("compact")) {
+        return invalid(format!("A compacted topic cannot have {REMOTE_STORAGE}=true."));
+    }
+    for total in ["retention.ms", "retention.bytes"] {
+        let number = |name: &str| after.get(name)?.trim().parse::<i64>().ok();
+        if let (Some(most @ 0..), Some(local)) = (number(total), number(&format!("local.{total}")))
+            && (local == -1 || local > most)
+        {
+            return invalid(format!("local.{total} ({local}) exceeds {total} ({most})."));
+        }
+    }
+    Ok(())
+}
