@@ -80,6 +80,9 @@ use net::wire::offset_for_leader_epoch::{
 use net::wire::produce::{ProduceRequest, ProduceResponse};
 use net::wire::quorum::{QuorumRequest, QuorumResponse};
 use net::wire::quorum_change::{QuorumChangeRequest, QuorumChangeResponse};
+use net::wire::restore::{
+    ListStoredTopicsRequest, ListStoredTopicsResponse, RestoreTopicRequest, RestoreTopicResponse,
+};
 use net::wire::sasl::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
@@ -248,6 +251,7 @@ entries! {
         MetadataFetchRequest, QuorumChangeRequest<'_>,
         ShareStoreRequest<'_>, ShareInspectRequest<'_>, DeadLettersRequest<'_>, ReadReplicaRequest,
         DescribeLinksRequest, AlterLinkRequest<'_>, DescribeHealthRequest, StartScrubRequest,
+        ListStoredTopicsRequest<'_>, RestoreTopicRequest<'_>,
 }
 
 entries! {
@@ -282,7 +286,7 @@ entries! {
         ControlResponse<'_>, MetadataFetchResponse<'_>, QuorumChangeResponse<'_>,
         ShareStoreResponse<'_>, ShareInspectResponse<'_>, DeadLettersResponse, ReadReplicaResponse<'_>,
         DescribeLinksResponse<'_>, AlterLinkResponse<'_>, DescribeHealthResponse<'_>,
-        StartScrubResponse,
+        StartScrubResponse, ListStoredTopicsResponse<'_>, RestoreTopicResponse<'_>,
 }
 
 /// Which message, in which version, the input is about, and its body.

@@ -42,6 +42,7 @@ pub mod quorum;
 pub mod quotas;
 pub mod reassignments;
 pub mod refusals;
+mod restore;
 pub mod share_fetch;
 pub mod share_groups;
 pub mod share_offsets;

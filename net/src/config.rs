@@ -42,6 +42,7 @@ pub mod settings;
 mod shards;
 mod share;
 pub mod store;
+pub mod tiering;
 pub mod topic;
 pub mod trust;
 mod unused;
@@ -296,6 +297,7 @@ pub struct Resolved {
     given: BTreeMap<&'static str, Given>,
     /// The security settings, without their secrets.
     trust: Vec<Shown>,
+    bucket: Option<self::tiering::BucketConfig>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
     /// The effect of the given settings.
@@ -468,12 +470,13 @@ impl Layers {
         let trust = self.finish_trust(&mut config);
         config.log = log::resolve(&self.given, &mut self.problems);
         self.finish_dirs(&mut config);
+        let bucket = self.finish_bucket();
         self.warn_of_unmet(config.cluster.is_none());
         let review = self.review(&trust);
         self.finish_warnings();
         let Layers { given, supplied, warnings, mut problems, .. } = self;
         if problems.is_empty() {
-            return Ok(Resolved { config, given, trust, warnings, review });
+            return Ok(Resolved { config, given, trust, bucket, warnings, review });
         }
         for problem in &mut problems {
             supplied.iter().for_each(|value| value.hide_in(problem));
@@ -693,6 +696,11 @@ pub struct Shown {
 }
 
 impl Resolved {
+    /// The bucket for tiered storage, if that is switched on.
+    pub fn bucket(&self) -> Option<&self::tiering::BucketConfig> {
+        self.bucket.as_ref()
+    }
+
     /// Every setting with its value, in the order of the tables.
     pub fn shown(&self) -> impl Iterator<Item = Shown> {
         let rows = settings::SETTINGS.iter().map(|row| self.shown_row(row));

@@ -12,13 +12,15 @@ use engine::env::activity::Activity;
 use engine::env::real::{RealEnv, Shards};
 use nix::sys::statvfs::statvfs;
 use security::Security;
+use tiering::keys::Keys;
+use tiering::remote::Remote;
 
 use crate::broker::calls::ShardEnds;
 use crate::broker::log_dirs::LogDirs;
 use crate::broker::mesh::Ends;
 use crate::broker::shard::{Options, QuorumOptions};
 use crate::config::store::StoreConfig;
-use crate::config::{BrokerConfig, Resolved};
+use crate::config::{BrokerConfig, Resolved, Shown};
 use crate::env::lane::{LaneRx, LaneTx, lane};
 use crate::env::port::Binding;
 use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, mesh};
@@ -61,14 +63,27 @@ pub struct Node {
     pub security: Arc<Security>,
     /// Its log directories.
     pub dirs: Arc<LogDirs>,
+    /// The bucket of its tiered topics.
+    pub remote: Arc<Remote>,
+    /// Its settings, as DescribeConfigs shows them.
+    pub settings: Vec<Shown>,
     /// The activity of each shard, once they run.
     pub shards: OnceLock<Vec<Arc<Activity>>>,
     /// Their event loop, likewise.
     pub event_loop: OnceLock<EventLoop>,
     news: mpsc::Sender<News>,
+    /// One moment, on the system's clock and on the shards'.
+    clocks: Arc<OnceLock<(Instant, engine::time::Instant)>>,
 }
 
 impl Node {
+    /// The time on the shards' clock.
+    pub fn now(&self) -> engine::time::Instant {
+        let since =
+            |(system, shards): &(Instant, engine::time::Instant)| shards.after(system.elapsed());
+        self.clocks.get().map_or(engine::time::Instant::ZERO, since)
+    }
+
     /// Has each shard look over its partitions. A shard that does not answer in `wait_max` is left out.
     pub fn survey(&self, wait_max: Duration) -> Vec<Survey> {
         let ((reply, replies), until) = (mpsc::channel(), Instant::now() + wait_max);
@@ -191,7 +206,14 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
     let (startups, to_shards) = startups(bindings, &news_tx);
     let mut banner = Banner::new(config, &identity, addresses.clone(), shards, notes);
     let quorum = quorum_options(config, &session);
-    let options = Options::new(resolved, ClusterId::new(&identity.cluster), shards);
+    let bucket = resolved.bucket().filter(|_| serves).cloned();
+    let mut options = Options::new(resolved, ClusterId::new(&identity.cluster), shards);
+    if let Some(bucket) = bucket {
+        let opened = bucket.location.open().map_err(|why| format!("{}: {why}", bucket.location))?;
+        options.remote =
+            Arc::new(Remote::new(Some(opened), Keys::new(&bucket.prefix, &identity.cluster)));
+        banner.lines.push(format!("tiered storage in {}", bucket.location));
+    }
     if serves {
         let sizing = options.sizing;
         let uses = sizing.memory_uses(&options.broker, &StoreConfig::of(&options.settings));
@@ -212,12 +234,19 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
         metrics: options.metrics.clone(),
         security: options.security.clone(),
         dirs: dirs.clone(),
+        remote: options.remote.clone(),
+        settings: options.settings.clone(),
         shards: OnceLock::new(),
         event_loop: OnceLock::new(),
         news: news_tx.clone(),
+        clocks: Arc::default(),
     });
     banner.lines.extend(supervisor.starting(&node)?);
-    let body = move |env: RealEnv, startup: Startup| run_shard(env, startup, options.clone());
+    let clocks = node.clocks.clone();
+    let body = move |env: RealEnv, startup: Startup| {
+        clocks.get_or_init(|| (Instant::now(), engine::env::Env::now(&env)));
+        run_shard(env, startup, options.clone())
+    };
     let running = event_loop.start(&node.config, startups, body)?;
     let event_loop = node.event_loop.get_or_init(|| event_loop);
     _ = node.shards.set(running.activities().to_vec());

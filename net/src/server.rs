@@ -378,7 +378,8 @@ impl<E: NetEnv> Connection<E> {
             }
             let growth = inbox.growth();
             if growth > 0 && overdraft.is_none() && !self.has_room(growth) {
-                overdraft = Box::pin(self.wait_for_room(growth, inbox.claimed().unwrap_or(0))).await?;
+                overdraft =
+                    Box::pin(self.wait_for_room(growth, inbox.claimed().unwrap_or(0))).await?;
             }
             inbox.reuse(&self.shard.0.spare);
             self.receiving.step(!inbox.is_empty());

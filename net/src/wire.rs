@@ -104,6 +104,7 @@ pub mod produce;
 pub mod quorum;
 pub mod quorum_change;
 mod reader;
+pub mod restore;
 pub mod sasl;
 pub mod scram_credentials;
 pub mod shape;

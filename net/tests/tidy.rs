@@ -20,11 +20,11 @@ use rules::RULES;
 use source::Source;
 
 /// The line of crates; each imports only what stands before it.
-const LINE: [&str; 7] =
-    ["engine", "replication", "coordinator", "security", "net", "operate", "perf"];
+const LINE: [&str; 8] =
+    ["engine", "replication", "coordinator", "security", "tiering", "net", "operate", "perf"];
 
 /// The entries at the top of the repository, except dot-files.
-const TOP: [&str; 13] = [
+const TOP: [&str; 14] = [
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE",
@@ -38,6 +38,7 @@ const TOP: [&str; 13] = [
     "replication",
     "scripts",
     "security",
+    "tiering",
 ];
 
 fn root() -> PathBuf {

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustls::{ClientConnection, StreamOwned};
+use ureq::config::Config;
 use ureq::http::{Response, Uri};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
@@ -102,8 +103,7 @@ impl Endpoint {
     fn agent(&self) -> Result<Agent, String> {
         let uri = self.url.parse::<Uri>().map_err(|why| why.to_string())?;
         let proxy = match &self.proxy {
-            // A proxy would take these for itself.
-            _ if matches!(uri.host(), Some("localhost" | "127.0.0.1" | "[::1]")) => None,
+            _ if uri.host().is_some_and(is_own) => None,
             Some(JavaProxy { host, port, exceptions }) => {
                 let proxy = Proxy::builder(ProxyProtocol::Http).host(host).port(*port);
                 let hosts = exceptions.split('|').filter(|host| !host.is_empty());
@@ -119,10 +119,46 @@ impl Endpoint {
             .timeout_global(Some(REQUEST_TIME_MAX))
             .user_agent("ringbolt")
             .accept("application/json");
-        let connector = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
-        let connector = connector.chain(TlsConnector(self.tls.clone()));
-        Ok(Agent::with_parts(config.build(), connector, DefaultResolver::default()))
+        Ok(with_tls(config.build(), self.tls.clone()))
     }
+}
+
+/// An agent that keeps its connections to one `host`, and follows no redirect. It trusts the authorities in the file
+/// `trust_store`, or else those of the system.
+pub fn lasting_agent(
+    host: &str,
+    trust_store: Option<&str>,
+    request_time_max: Duration,
+) -> Result<Agent, String> {
+    const IDLE_CONNECTIONS_MAX: usize = 64;
+    const BUFFER_BYTES: usize = 128 << 10;
+    let options = trust_store.map(|path| ("ssl.truststore.location".to_owned(), path.into()));
+    let tls = TlsSettings::of_client(&Scope::of(&options.into_iter().collect(), None));
+    let tls = tls.map_err(|wrong| wrong.why)?;
+    if trust_store.is_some() {
+        tls.client()?;
+    }
+    let config = Agent::config_builder()
+        .proxy(Proxy::try_from_env().filter(|_| !is_own(host)))
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .timeout_global(Some(request_time_max))
+        .max_idle_connections(IDLE_CONNECTIONS_MAX)
+        .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX)
+        .input_buffer_size(BUFFER_BYTES)
+        .output_buffer_size(BUFFER_BYTES)
+        .user_agent("ringbolt");
+    Ok(with_tls(config.build(), tls))
+}
+
+/// A proxy would take these hosts for itself.
+fn is_own(host: &str) -> bool {
+    matches!(host, "localhost" | "127.0.0.1" | "[::1]")
+}
+
+fn with_tls(config: Config, tls: TlsSettings) -> Agent {
+    let connector = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
+    Agent::with_parts(config, connector.chain(TlsConnector(tls)), DefaultResolver::default())
 }
 
 impl JavaProxy {

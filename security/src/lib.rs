@@ -14,7 +14,7 @@
 
 use std::fmt;
 
-pub use {rustls, zeroize};
+pub use {rustls, ureq, zeroize};
 
 pub mod allowlist;
 pub mod bearer;
@@ -43,6 +43,7 @@ pub mod token;
 mod verifier;
 
 pub use endpoints::{Acceptor, Connector, Security, StepPermit};
+pub use http::lasting_agent;
 pub use settings::Settings;
 
 /// Kafka's `SecurityProtocol`. `as i16` is its code.

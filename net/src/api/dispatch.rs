@@ -7,8 +7,8 @@ use super::{
     acls, alter_configs, api_versions, client_quotas, cluster, consumer_groups, create_topics,
     credentials, delegation_tokens, describe_configs, describe_groups, describe_topics,
     elect_leaders, features, find_coordinator, group_offsets, groups, health, links, log_dirs,
-    metadata, offsets, producers, quorum, reassignments, share_fetch, share_groups, share_offsets,
-    share_peers, topics, transactions, txn_offsets,
+    metadata, offsets, producers, quorum, reassignments, restore, share_fetch, share_groups,
+    share_offsets, share_peers, topics, transactions, txn_offsets,
 };
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -90,6 +90,8 @@ pub async fn dispatch<E: NetEnv>(
         10_007 => health::read_replica(shard, context, body).await,
         10_102 => health::describe(shard, context, body),
         10_103 => health::start_scrub(shard, context, body),
+        10_104 => Box::pin(restore::list(shard, context, body)).await,
+        10_105 => Box::pin(restore::restore(shard, context, body)).await,
         10_100 => links::describe(shard, context, body),
         10_101 => links::alter(shard, context, body).await,
         _ => Err(body.error(DecodeErrorKind::UnsupportedVersion)),

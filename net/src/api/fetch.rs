@@ -188,7 +188,7 @@ impl Fetch {
             }
         };
         let mut begun = shard.env().now();
-        let deadline = begun.after(self.max_wait);
+        let arrived = begun;
         let reader = || Reader { tenant: self.terms.tenant, account: account.clone() };
         let mut view_memory = account.hold(0);
         let mut relayed: Option<Round> = None;
@@ -218,8 +218,15 @@ impl Fetch {
             drop((held, place));
             view.on_read(&reads);
             let now = shard.took(FetchRequest::KEY, Stage::Read, begun);
+            // As in Kafka, a short wait does not make a client miss the records of the bucket.
+            let is_pending = |it: &SlotRead| it.part.read.as_ref().is_ok_and(|it| it.is_pending);
+            let downloads = bytes == 0 && reads.iter().any(is_pending);
+            let deadline = arrived.after(match downloads {
+                true => self.max_wait.max(shard.partitions().archive().settings().fetch_wait),
+                false => self.max_wait,
+            });
             let over = now >= deadline || left.value() > 0 || shard.phase.stopping.value() > 0;
-            if over || view.is_hopeless() || self.is_enough(&reads, room) {
+            if over || view.is_hopeless() || self.is_enough(&reads, room, downloads) {
                 // A session would let a client without rights hold memory. It falls back to full fetches.
                 if view.has_denial {
                     shard.0.sessions.borrow_mut().take(std::mem::take(&mut plan.session));
@@ -299,8 +306,8 @@ impl Fetch {
         });
     }
 
-    /// Whether these reads, of at most `room` bytes, end the wait.
-    fn is_enough(&self, reads: &[SlotRead], room: usize) -> bool {
+    /// Whether these reads, of at most `room` bytes, end the wait. While it `downloads`, only an error does.
+    fn is_enough(&self, reads: &[SlotRead], room: usize, downloads: bool) -> bool {
         let mut total = 0;
         for SlotRead { spec, part, .. } in reads {
             let Ok(Found { bytes, diverging: None, preferred: None, .. }) = part.read else {
@@ -315,7 +322,7 @@ impl Fetch {
         }
         // When memory is short, the client may never get as much as it waits for. Batches are
         // whole, so they rarely fill the reserved memory exactly.
-        total >= self.min_bytes || (room < self.bytes_max && total >= room / 2)
+        !downloads && (total >= self.min_bytes || (room < self.bytes_max && total >= room / 2))
     }
 
     /// The bytes to read: as many as the client wants, or fewer while memory is short. Only a few reads at a

@@ -11,8 +11,8 @@ use crate::broker::log_dirs::LogDir;
 use crate::broker::shard::{Shard, scrubber};
 use crate::env::NetEnv;
 use crate::wire::health::{
-    DamagedReplica, DescribeHealthRequest, DescribeHealthResponse, HealthOfDir, ReadReplicaRequest,
-    ReadReplicaResponse, StartScrubRequest, StartScrubResponse,
+    BucketFault, DamagedReplica, DescribeHealthRequest, DescribeHealthResponse, HealthOfDir,
+    ReadReplicaRequest, ReadReplicaResponse, StartScrubRequest, StartScrubResponse, TierOfTopic,
 };
 use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
@@ -31,6 +31,17 @@ pub fn describe<E: NetEnv>(
         let topic = image.topic_by_id(id.topic)?.name.to_string().into();
         Some(DamagedReplica { topic, partition: id.partition.0, why: why.into() })
     });
+    let remote = &shard.options().remote;
+    let faults = remote.faults(shard.env().now()).into_iter();
+    let tiers = remote.figures().into_iter().filter_map(|(id, it)| {
+        Some(TierOfTopic {
+            topic: image.topic_by_id(id)?.name.to_string().into(),
+            local_bytes: it.local_bytes.cast_signed(),
+            remote_bytes: it.remote_bytes.cast_signed(),
+            waiting_bytes: it.waiting_bytes.cast_signed(),
+            waited_ms: it.waited.as_millis() as i64,
+        })
+    });
     let read = |count: &AtomicU64| count.load(Ordering::Relaxed).cast_signed();
     let handover_age = health.handed_over_at().map(|at| shard.env().wall().millis_since(at));
     Ok(context.encode(&DescribeHealthResponse {
@@ -45,6 +56,10 @@ pub fn describe<E: NetEnv>(
         failed_dirs: shard.stores.dirs.all.iter().filter(|dir| dir.has_failed()).count() as i32,
         offline: read(&health.unscrubbed),
         shards: shard.count as i32,
+        bucket_faults: faults
+            .map(|it| BucketFault { cause: it.cause.name().into(), message: it.message.into() })
+            .collect(),
+        tiers: tiers.collect(),
     }))
 }
 

@@ -2,8 +2,7 @@
 //! DeleteRecords, which moves the log start offset.
 //!
 //! Each handler queries the owners of the partitions, one message per shard. Deliberately absent:
-//! replicas (a request that claims to come from one sees only committed data, like a consumer's)
-//! and tiered storage (no offset is ever tiered or pending upload).
+//! replicas (a request that claims to come from one sees only committed data, like a consumer's).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -42,8 +41,6 @@ fn epoch_of(number: i32) -> Option<LeaderEpoch> {
 enum Wanted {
     /// A point of the log.
     Point(Point),
-    /// An offset that only tiered storage has.
-    Tiered,
     /// No meaning in this version.
     Unknown,
 }
@@ -56,10 +53,11 @@ impl Wanted {
             list_offsets::LATEST => Wanted::Point(Point::Latest),
             list_offsets::EARLIEST => Wanted::Point(Point::Earliest),
             list_offsets::MAX_TIMESTAMP if version >= 7 => Wanted::Point(Point::MaxTimestamp),
-            // All data is local.
-            list_offsets::EARLIEST_LOCAL if version >= 8 => Wanted::Point(Point::Earliest),
-            list_offsets::LATEST_TIERED if version >= 9 => Wanted::Tiered,
-            list_offsets::EARLIEST_PENDING_UPLOAD if version >= 11 => Wanted::Tiered,
+            list_offsets::EARLIEST_LOCAL if version >= 8 => Wanted::Point(Point::EarliestLocal),
+            list_offsets::LATEST_TIERED if version >= 9 => Wanted::Point(Point::LatestTiered),
+            list_offsets::EARLIEST_PENDING_UPLOAD if version >= 11 => {
+                Wanted::Point(Point::EarliestPending)
+            }
             _ => Wanted::Unknown,
         }
     }
@@ -111,7 +109,6 @@ pub async fn list_offsets<E: NetEnv>(
                 }
                 (Wanted::Unknown, _) => Some(Err(ErrorCode::UnsupportedVersion)),
                 (_, Err(error)) => Some(Err(errors::of_unavailable(&error))),
-                (Wanted::Tiered, Ok(_)) => Some(Ok(None)),
                 (Wanted::Point(point), Ok(id)) => {
                     let leader_epoch = epoch_of(partition.current_leader_epoch);
                     asks.push(Query::FindOffset {
@@ -362,7 +359,7 @@ mod tests {
         assert_eq!(known, [Some(1), Some(1), Some(7), Some(8), Some(9), Some(11)]);
         assert_eq!(from(-7), None);
         assert_eq!(from(i64::MIN), None);
-        assert_eq!(Wanted::of(-4, 8), Wanted::Point(Point::Earliest));
+        assert_eq!(Wanted::of(-4, 8), Wanted::Point(Point::EarliestLocal));
         assert_eq!(Wanted::of(0, 1), Wanted::Point(Point::Time(Timestamp(0))));
     }
 

@@ -16,6 +16,9 @@ use engine::store::IoMode;
 use nix::sys::resource::{Resource, getrlimit};
 use replication::config::ReplicationConfig;
 use security::Security;
+use tiering::keys::Keys;
+use tiering::policy::Sizes;
+use tiering::remote::Remote;
 
 use crate::broker::admission::Pools;
 use crate::broker::admission::replica_rates::Throttle;
@@ -80,6 +83,10 @@ pub struct Options {
     pub pools: Arc<Pools>,
     /// The sessions of share group members, on all shards.
     pub share_sessions: Arc<SessionTable>,
+    /// The bucket of tiered topics.
+    pub remote: Arc<Remote>,
+    /// The sizes of each shard's objects and buffers for that.
+    pub tier_sizes: Sizes,
     /// All of the operator's settings.
     pub broker: BrokerConfig,
     /// The same with names and sources, as DescribeConfigs shows it.
@@ -157,6 +164,8 @@ impl Options {
             compacting: Default::default(),
             loads: Default::default(),
             uncommitted_mib: Arc::default(),
+            remote: Arc::new(Remote::new(None, Keys::new("", cluster.as_str()))),
+            tier_sizes: Sizes::within(sizing.tier_bytes()),
             cluster,
             quorum: None,
             throttle: Arc::default(),

@@ -4,7 +4,7 @@
 //! * [`roles`] gives a partition its role, and `lost` decides the fate of a replica that lacks records.
 //! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
 //! * `scrub` looks for damage, and [`repair`] mends it from other replicas.
-//! * [`moves`] takes a partition to another log directory. `producers` counts idempotent producers.
+//! * [`moves`] takes a partition to another log directory. `producers` counts idempotent producers. `tiers` and `tier_host` join a partition with the bucket.
 //! * `table`, `stale`, `unopened`, `pending_moves` and `recount` are parts of the state.
 
 use std::cell::{Cell, RefCell};
@@ -30,6 +30,7 @@ use replication::Partition;
 use replication::partition::Notices;
 use replication::role::PartitionEpoch;
 use smallvec::SmallVec;
+use tiering::archive::Archive;
 
 use crate::broker::concurrency::bounded;
 use crate::broker::context::ShardContext;
@@ -59,6 +60,8 @@ pub(super) mod scrub;
 mod stale;
 pub(super) mod table;
 pub mod throttle;
+mod tier_host;
+mod tiers;
 mod unopened;
 
 pub use crate::broker::shard::{strays, survey};
@@ -239,6 +242,7 @@ pub struct Partitions<E: NetEnv> {
     pub(crate) producers: Recount,
     /// Rises when retention should not wait for its next round.
     retention: Watch,
+    archive: Rc<Archive>,
     on_role: OnRole<E>,
 }
 
@@ -257,6 +261,7 @@ impl<E: NetEnv> Partitions<E> {
             traffic: RefCell::default(),
             producers: Recount::default(),
             retention: Watch::default(),
+            archive: tier_host::archive(&cx),
             on_role,
             cx,
         }
@@ -464,14 +469,18 @@ impl<E: NetEnv> Partitions<E> {
     }
 
     /// Gives an opened partition the role that the newest image says.
-    async fn apply_role(&self, id: TopicPartition, partition: &Partition<E>) {
+    async fn apply_role(self: &Rc<Self>, id: TopicPartition, partition: &Partition<E>) {
         loop {
             let (image, me) = (self.cx.image(), self.cx.options().me);
             let Some(known) = image.partition(id.topic, id.partition) else { return };
             if self.is_damaged(id) && known.leader != Some(me) {
                 return;
             }
+            self.adopt(id, partition);
             roles::assign(&image, me, known, partition).await;
+            if known.leader == Some(me) && !partition.is_leader() && partition.is_displaced(true) {
+                self.restart_to_lead(id, partition);
+            }
             (self.on_role)(id, partition);
             if self.cx.image().offset() == image.offset() {
                 return;
@@ -609,6 +618,7 @@ impl<E: NetEnv> Partitions<E> {
         for (id, partition) in self.of(topic.id) {
             let version = topic.partition(id.partition).map_or(0, |known| known.epoch.0);
             partition.configure_for(config.clone(), PartitionEpoch(version));
+            self.adopt(id, &partition);
         }
     }
 

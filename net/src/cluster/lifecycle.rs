@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::cluster::features::{
-    FEATURES, FeatureRange, STARTED_UNCLEAN, UNSYNCED_BY_DEFAULT,
+    FEATURES, FeatureRange, HAS_BUCKET, STARTED_UNCLEAN, UNSYNCED_BY_DEFAULT,
 };
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::controller::{
@@ -95,6 +95,9 @@ impl<E: NetEnv> Lifecycle<E> {
         }
         if options.log.text("flush.messages").is_some_and(|it| it.trim().parse() != Ok(1_u64)) {
             registration.features.insert(UNSYNCED_BY_DEFAULT.into(), FeatureRange::OFF);
+        }
+        if options.remote.bucket().is_some() {
+            registration.features.insert(HAS_BUCKET.into(), FeatureRange::OFF);
         }
         let membership = Lifecycle(Rc::new(Inner {
             shard: shard.clone(),

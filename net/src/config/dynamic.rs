@@ -11,7 +11,7 @@ use engine::config::{EngineLimits, Kind, LogOverrides};
 
 use super::connections::{self, ConnectionLimits};
 use super::settings::{self, Apply, Setting, Values};
-use super::{BrokerConfig, admin, log};
+use super::{BrokerConfig, admin, log, tiering};
 
 /// Bytes per second that a broker sends, as a leader, to throttled replicas.
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
@@ -36,6 +36,13 @@ const OF_THE_TABLE: &[&str] = &[
     connections::PER_IP.name,
     connections::RATE.name,
     "producer.id.expiration.ms",
+    tiering::COPIERS.name,
+    tiering::COPY_RATE.name,
+    tiering::FETCH_RATE.name,
+    tiering::LOOKUP_TIMEOUT.name,
+    tiering::FETCH_WAIT.name,
+    tiering::READERS.name,
+    tiering::UPLOAD_INTERVAL.name,
 ];
 
 /// The controller uses these settings, so they must be the same on all brokers.
@@ -105,15 +112,9 @@ static ONLY_HERE: &[Setting] = &[
     unused("num.network.threads", Values::Number(1, INT_MAX)),
     unused("num.recovery.threads.per.data.dir", Values::Number(1, INT_MAX)),
     unused("num.replica.fetchers", Values::Number(1, INT_MAX)),
-    unused("remote.fetch.max.wait.ms", Values::Number(1, INT_MAX)),
-    unused("remote.list.offsets.request.timeout.ms", Values::Number(1, i64::MAX)),
     unused("remote.log.index.file.cache.total.size.bytes", Values::Number(1, i64::MAX)),
-    unused("remote.log.manager.copier.thread.pool.size", Values::Number(1, INT_MAX)),
-    unused("remote.log.manager.copy.max.bytes.per.second", Values::Number(1, i64::MAX)),
     unused("remote.log.manager.expiration.thread.pool.size", Values::Number(1, INT_MAX)),
-    unused("remote.log.manager.fetch.max.bytes.per.second", Values::Number(1, i64::MAX)),
     unused("remote.log.manager.follower.thread.pool.size", Values::Number(1, INT_MAX)),
-    unused("remote.log.reader.threads", Values::Number(1, INT_MAX)),
     only_here(
         MOVE_RATE,
         Values::Number(0, i64::MAX),

@@ -19,7 +19,8 @@ pub enum Ignored {
 pub fn ignored(name: &str) -> Option<Ignored> {
     let is = |names: &str| names.split_ascii_whitespace().any(|known| known == name);
     let begins_with_any = |prefixes: &[&str]| prefixes.iter().any(|it| name.starts_with(it));
-    if is(MEANINGLESS) || is(OF_CLIENTS) || begins_with_any(&PREFIXES) {
+    let is_own = || super::settings::SETTINGS.iter().any(|row| row.name == name);
+    if is(MEANINGLESS) || is(OF_CLIENTS) || begins_with_any(&PREFIXES) && !is_own() {
         Some(Ignored::Meaningless)
     } else if is(REMOVED) || name.starts_with("zookeeper.") {
         Some(Ignored::Removed)
@@ -102,22 +103,22 @@ const MEANINGLESS: &str = "
     num.replica.alter.log.dirs.threads num.replica.fetchers offsets.load.buffer.size
     offsets.topic.compression.codec producer.id.expiration.check.interval.ms
     producer.purgatory.purge.interval.requests queued.max.request.bytes queued.max.requests
-    quota.window.num quota.window.size.seconds remote.fetch.max.wait.ms
-    remote.list.offsets.request.timeout.ms remote.log.index.file.cache.total.size.bytes
-    remote.log.index.file.cache.ttl.ms remote.log.manager.copier.thread.pool.size
-    remote.log.manager.copy.max.bytes.per.second remote.log.manager.copy.quota.window.num
+    quota.window.num quota.window.size.seconds
+    remote.log.index.file.cache.total.size.bytes
+    remote.log.index.file.cache.ttl.ms
+    remote.log.manager.copy.quota.window.num
     remote.log.manager.copy.quota.window.size.seconds
-    remote.log.manager.expiration.thread.pool.size remote.log.manager.fetch.max.bytes.per.second
+    remote.log.manager.expiration.thread.pool.size
     remote.log.manager.fetch.quota.window.num remote.log.manager.fetch.quota.window.size.seconds
-    remote.log.manager.follower.thread.pool.size remote.log.manager.task.interval.ms
+    remote.log.manager.follower.thread.pool.size
     remote.log.manager.task.retry.backoff.max.ms remote.log.manager.task.retry.backoff.ms
     remote.log.manager.task.retry.jitter remote.log.manager.thread.pool.size
     remote.log.metadata.custom.metadata.max.bytes remote.log.metadata.manager.class.name
     remote.log.metadata.manager.class.path remote.log.metadata.manager.impl.prefix
     remote.log.metadata.manager.listener.name remote.log.reader.max.pending.tasks
-    remote.log.reader.threads remote.log.storage.manager.class.name
+    remote.log.storage.manager.class.name
     remote.log.storage.manager.class.path remote.log.storage.manager.impl.prefix
-    remote.log.storage.system.enable replica.alter.log.dirs.io.max.bytes.per.second
+    replica.alter.log.dirs.io.max.bytes.per.second
     replica.fetch.backoff.ms
     replica.fetch.min.bytes replica.fetch.wait.max.ms
     replica.high.watermark.checkpoint.interval.ms

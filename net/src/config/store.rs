@@ -13,6 +13,8 @@ pub struct StoreConfig {
     pub cache_bytes: usize,
     /// `log.journal.bytes`.
     pub journal_bytes: u64,
+    /// Whether the broker has a bucket, whose buffers take a part of the cache's memory.
+    pub is_tiered: bool,
 }
 
 impl StoreConfig {
@@ -22,6 +24,7 @@ impl StoreConfig {
             is_direct: DIRECT_IO.flag_in(settings),
             cache_bytes: CACHE.number_in(settings) as usize,
             journal_bytes: JOURNAL.number_in(settings) as u64,
+            is_tiered: super::tiering::has_bucket(settings),
         }
     }
 }

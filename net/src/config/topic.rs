@@ -1,6 +1,7 @@
 //! From a topic's overrides to the configuration of its logs.
 
 use coordinator::cluster::Topic;
+use coordinator::cluster::tiers::is_tiered;
 use engine::config::{self, EngineLimits, LogConfig, LogOverrides};
 
 /// A topic's overrides, typed. They were validated before the controller accepted them. An override
@@ -23,9 +24,8 @@ pub fn effective(topic: &Topic, broker: &LogOverrides, limits: &EngineLimits) ->
     // Groups and transactions go on in one half of the reserve, and the metadata in the other.
     let reserve_percent = if coordinator::controller::is_internal(&topic.name) { 50 } else { 100 };
     let holds_decisions = &*topic.name == "__transaction_state";
-    LogConfig {
-        reserve_percent,
-        holds_decisions,
-        ..config::effective(&overrides(topic), broker, limits)
-    }
+    let config = config::effective(&overrides(topic), broker, limits);
+    // A default in a broker's file may ask for it, and would drop tombstones whose records are in the bucket.
+    let compacts = config.compacts && !is_tiered(&topic.overrides);
+    LogConfig { reserve_percent, holds_decisions, compacts, ..config }
 }

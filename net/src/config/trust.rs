@@ -31,9 +31,17 @@ pub fn is_per_listener(name: &str) -> bool {
 
 /// Whether the value of a key is never shown: Kafka's type PASSWORD.
 pub fn is_secret(key: &str) -> bool {
-    [".password", ".key", ".client.secret", ".jaas.config", ".certificate.chain", ".certificates"]
-        .iter()
-        .any(|end| key.ends_with(end))
+    [
+        ".password",
+        ".key",
+        ".access.key.id",
+        ".client.secret",
+        ".jaas.config",
+        ".certificate.chain",
+        ".certificates",
+    ]
+    .iter()
+    .any(|end| key.ends_with(end))
 }
 
 /// Whether a key is read by this module.

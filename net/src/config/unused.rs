@@ -29,11 +29,6 @@ const UNMET: &[(&str, &str, &str)] = &[
     ("quota.producer.default", "", USE_QUOTAS),
     (dynamic::MOVE_RATE, "", USE_DYNAMIC),
     (
-        "remote.log.storage.system.enable",
-        "false",
-        "there is no tiered storage; log.dirs needs room for the whole retention",
-    ),
-    (
         "security.protocol",
         "PLAINTEXT",
         "it is a client's setting; listener.security.protocol.map protects a listener",

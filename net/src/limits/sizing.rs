@@ -6,6 +6,7 @@
 use engine::batch::STORED_BYTES_MAX;
 use engine::journal;
 use engine::producers::PRODUCER_BYTES;
+use tiering::policy::Sizes;
 
 use super::pool::reserve_of;
 use crate::config::connections::UNLIMITED;
@@ -29,7 +30,7 @@ const STORE_CACHE_BYTES_MIN: usize = 4 << 20;
 const SHARD_BYTES_MIN: usize = 128 << 20;
 /// `shards=auto` leaves each shard so much memory, and so much for each log directory.
 const AUTO_SHARD_BYTES: usize = 256 << 20;
-const AUTO_STORE_BYTES: usize = 8 * STORE_CACHE_BYTES_MIN;
+const AUTO_STORE_BYTES: usize = 9 * STORE_CACHE_BYTES_MIN;
 /// The descriptors of one shard that are neither a connection's nor a segment's.
 const DESCRIPTORS_PER_SHARD: usize = 32;
 
@@ -71,7 +72,7 @@ fn connection_bytes(config: &BrokerConfig) -> usize {
 
 /// The memory of which the capacities are shares. Below 1 GiB the longest request needs more than they leave.
 fn shared(memory_bytes: usize) -> usize {
-    if memory_bytes < 1 << 30 { memory_bytes / 8 * 7 } else { memory_bytes }
+    if memory_bytes < 1 << 30 { memory_bytes / 16 * 13 } else { memory_bytes }
 }
 
 /// The connections for which there is memory.
@@ -144,7 +145,8 @@ impl Sizing {
         let is_default =
             |name| !settings.iter().any(|it| it.name == name && it.source != Source::Default);
         if is_default("log.cleaner.dedupe.buffer.size") {
-            config.engine.dedupe_bytes = config.engine.dedupe_bytes.min(shared(self.memory_bytes) / 64);
+            config.engine.dedupe_bytes =
+                config.engine.dedupe_bytes.min(shared(self.memory_bytes) / 64);
         }
     }
 
@@ -173,10 +175,21 @@ impl Sizing {
         journal::Limits::default().waiting_bytes_max.min(share.max(1 << 20))
     }
 
+    /// The memory of one shard for uploads and for reads from a bucket.
+    pub(crate) fn tier_bytes(&self) -> usize {
+        Sizes::MEMORY_BYTES_MAX.min(self.shard_bytes() / 16)
+    }
+
+    fn tiers_bytes(&self, store: &StoreConfig) -> usize {
+        if store.is_tiered { self.shards * self.tier_bytes() } else { 0 }
+    }
+
     /// The cache of all shards and log directories.
     pub fn cache_bytes(&self, config: &BrokerConfig, store: &StoreConfig) -> usize {
         let bytes = match store.cache_bytes {
-            0 => (shared(self.memory_bytes) / 8).min(self.shards * SHARD_CACHE_BYTES_MAX),
+            0 => (shared(self.memory_bytes) / 8)
+                .saturating_sub(self.tiers_bytes(store))
+                .min(self.shards * SHARD_CACHE_BYTES_MAX),
             given => given,
         };
         bytes.max(self.shards * (1 + config.more_dirs.len()) * STORE_CACHE_BYTES_MIN)
@@ -203,7 +216,8 @@ impl Sizing {
         let cache_bytes = self.cache_bytes(config, store);
         // Responses that are on their way may hold evicted batches.
         let cache = ("cache", cache_bytes + cache_bytes / 4);
-        self.worst_case(config).into_iter().chain([cache]).collect()
+        let tiers = store.is_tiered.then(|| ("tiered storage", self.tiers_bytes(store)));
+        self.worst_case(config).into_iter().chain([cache]).chain(tiers).collect()
     }
 
     /// The same without the cache.
@@ -260,8 +274,11 @@ fn from_512_mib_on_the_defaults_fit_into_the_memory() {
             let sizing = Sizing::new(&config, most.min(cores), 1 << 30);
             sizing.fit(&mut config, &[]);
             assert_eq!(config.request_bytes_max, 100 << 20, "producers fill Kafka's default");
-            let all: usize =
-                sizing.memory_uses(&config, &StoreConfig::of(&[])).iter().map(|it| it.1).sum();
+            let all = |is_tiered| -> usize {
+                let store = StoreConfig { is_tiered, ..StoreConfig::of(&[]) };
+                sizing.memory_uses(&config, &store).iter().map(|it| it.1).sum()
+            };
+            let all = all(false).max(all(dirs <= 4));
             assert!(
                 all <= mib << 20,
                 "{} MiB of {mib}, {cores} cores, {dirs} directories",

@@ -136,7 +136,7 @@ async fn read_originals<E: NetEnv>(
     share: &SharePartition<E>,
     offsets: &mut Range<u64>,
 ) -> Result<Vec<u8>, String> {
-    let log_start = share.partition.log().start().value();
+    let log_start = share.partition.log_start().value();
     if offsets.start < log_start {
         offsets.end = log_start;
         return Ok(Vec::new());

@@ -10,7 +10,7 @@ use coordinator::group::share::window::{
     Acknowledgements, Acquired, Demand, Refusal, Rules, Window,
 };
 use engine::env::Piece;
-use engine::ids::TopicPartition;
+use engine::ids::{Offset, TopicPartition};
 use engine::time::Instant;
 use engine::wait;
 use futures_lite::FutureExt;
@@ -159,10 +159,15 @@ impl<E: NetEnv> SharePartition<E> {
         let _turn = if wish.bytes_min <= 1 { Some(self.waiters.take().await) } else { None };
         while self.is_live() {
             let rules = self.group.settings(shard).rules;
-            if self.readable(wish, &rules).is_some() {
-                return;
-            }
             let mut watches = vec![(self.changes.clone(), self.changes.value() + 1)];
+            if let Some((from, _)) = self.readable(wish, &rules) {
+                let (from, log_start) = (Offset::new(from), self.partition.log_start());
+                let is_remote = (log_start..self.partition.log().start()).contains(&from);
+                let download =
+                    is_remote.then(|| shard.partitions().archive().pending(self.id, from));
+                let Some(download) = download.flatten() else { return };
+                watches.push(download);
+            }
             let growth = self.partition.watch_for(isolation(&rules));
             if growth.is_closed() {
                 return shard.env().sleep_until(shard.env().now().after(STALL_PAUSE)).await;
@@ -184,7 +189,7 @@ async fn acquire<E: NetEnv>(
     wish: &mut Wish,
 ) -> Result<Option<Lent>, ErrorCode> {
     let (env, rules) = (shard.env(), share.group.settings(shard).rules);
-    let log_start = share.partition.log().start().value();
+    let log_start = share.partition.log_start().value();
     if share.view(Window::start).is_some_and(|start| start < log_start) {
         share.change(shard, |window| window.on_log_start(log_start));
     }
@@ -201,13 +206,15 @@ async fn acquire<E: NetEnv>(
             .await
         {
             // Retention has just removed the offset. The next round finds the new start.
-            Err(ErrorCode::OffsetOutOfRange) if from < share.partition.log().start().value() => {
+            Err(ErrorCode::OffsetOutOfRange) if from < share.partition.log_start().value() => {
                 return Ok(None);
             }
             read => read?,
         };
     let Some(density) = read.density() else {
-        env.sleep_until(env.now().after(STALL_PAUSE)).await;
+        if !read.found.is_pending {
+            env.sleep_until(env.now().after(STALL_PAUSE)).await;
+        }
         return Ok(None);
     };
     share.density.set(density);

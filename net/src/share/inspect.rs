@@ -95,7 +95,7 @@ async fn status<E: NetEnv>(
 ) -> Result<WindowStatus<'static>, ErrorCode> {
     let partition = partition::led(shard, id).await?;
     let mut status = WindowStatus {
-        log_start: partition.log().start().to_wire(),
+        log_start: partition.log_start().to_wire(),
         high_watermark: partition.high_watermark().to_wire(),
         ..Default::default()
     };

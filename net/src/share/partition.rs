@@ -238,14 +238,14 @@ impl<E: NetEnv> SharePartition<E> {
     async fn first_start(&self, shard: &Shard<E>) -> Result<Offset, ErrorCode> {
         let partition = &self.partition;
         let age = match self.group.settings(shard).offset_reset {
-            OffsetReset::Earliest => return Ok(partition.log().start()),
+            OffsetReset::Earliest => return Ok(partition.log_start()),
             _ if !partition.is_settled() => return Err(ErrorCode::OffsetNotAvailable),
             OffsetReset::Latest => return Ok(partition.high_watermark()),
             OffsetReset::ByDuration(age) => i64::try_from(age.as_millis()).unwrap_or(i64::MAX),
         };
         let since = Timestamp(shard.env().wall().0.saturating_sub(age).max(0));
         let end = partition.high_watermark();
-        match partition.find_time(since, Isolation::Uncommitted).await {
+        match shard.partitions().find_time(partition, (since, Isolation::Uncommitted), None).await {
             Ok(found) => Ok(found.map_or(end, |found| found.offset)),
             Err(error) => Err(errors::of_read(&error)),
         }

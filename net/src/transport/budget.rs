@@ -224,7 +224,8 @@ impl Account {
     /// Counts `bytes` more as held.
     pub fn hold(self: &Arc<Account>, bytes: usize) -> Held {
         let is_of_user = self.user.get().is_some();
-        let mut held = Held { account: self.clone(), bytes: Units::default(), is_of_user, permit: None };
+        let mut held =
+            Held { account: self.clone(), bytes: Units::default(), is_of_user, permit: None };
         held.resize(bytes);
         held
     }

@@ -279,6 +279,10 @@ apis! {
         "Describes this broker's stalled disks, damaged replicas and scrubs."
     10_103 StartScrub 0..=0 flexible 0:
         "Begins a scrub of this broker's log directories."
+    10_104 ListStoredTopics 0..=0 flexible 0, Waits:
+        "Lists the topics that can be restored from this broker's bucket."
+    10_105 RestoreTopic 0..=0 flexible 0, Waits:
+        "Creates a topic from its records in the bucket."
 }
 
 #[cfg(test)]

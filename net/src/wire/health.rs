@@ -69,6 +69,34 @@ message! {
         offline: i64,
         /// Its number of shards.
         shards: i32,
+        /// The faults of its bucket.
+        bucket_faults: Array<'a, BucketFault<'a>>,
+        /// The tiered topics of which it leads partitions.
+        tiers: Array<'a, TierOfTopic<'a>>,
+    }
+
+    /// A fault of a bucket, or a bad object.
+    #[non_exhaustive]
+    pub struct BucketFault<'a> {
+        /// `denied`, `no-bucket`, `throttled`, `unreachable`, `refused`, `missing` or `damaged`.
+        cause: Cow<'a, str>,
+        /// A sentence.
+        message: Cow<'a, str>,
+    }
+
+    /// The bytes of the partitions of one topic that the broker leads.
+    #[non_exhaustive]
+    pub struct TierOfTopic<'a> {
+        /// The topic's name.
+        topic: Cow<'a, str>,
+        /// On its disks.
+        local_bytes: i64,
+        /// In the bucket.
+        remote_bytes: i64,
+        /// On the disks alone.
+        waiting_bytes: i64,
+        /// For how long the oldest of those has waited.
+        waited_ms: i64,
     }
 
     /// One log directory.

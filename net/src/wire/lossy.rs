@@ -91,6 +91,8 @@ static SHAPES: &[(i16, Shape)] = shapes![
     links::AlterLinkRequest<'_>,
     health::DescribeHealthRequest,
     health::StartScrubRequest,
+    restore::ListStoredTopicsRequest<'_>,
+    restore::RestoreTopicRequest<'_>,
 ];
 
 /// The frame with a valid client id; `None` if it has one, or is malformed.

@@ -13,6 +13,8 @@
 //!
 //! Another one has faults that last until the cluster has healed itself (`sim_cluster/lasting.rs`, `sim_cluster/rot.rs`).
 //!
+//! In another, all topics are tiered (`sim_cluster/tiers.rs`).
+//!
 //! Thirty brokers lose a rack (`sim_cluster/racks.rs`).
 //!
 //! A single broker is a cluster of one, with a workload of its own (`sim_cluster/single.rs`).
@@ -23,6 +25,8 @@
 
 #[path = "sim_cluster/batches.rs"]
 mod batches;
+#[path = "sim_cluster/bucket.rs"]
+mod bucket;
 #[path = "sim_cluster/classic.rs"]
 mod classic;
 #[path = "sim_cluster/client.rs"]
@@ -49,6 +53,8 @@ pub mod identities;
 mod intruder;
 #[path = "sim_cluster/isolation.rs"]
 mod isolation;
+#[path = "sim_cluster/keeper.rs"]
+mod keeper;
 #[path = "sim_cluster/lasting.rs"]
 mod lasting;
 #[path = "sim_cluster/ledger.rs"]
@@ -83,6 +89,10 @@ mod scenarios;
 mod share_worker;
 #[path = "sim_cluster/single.rs"]
 mod single;
+#[path = "sim_cluster/stored.rs"]
+mod stored;
+#[path = "sim_cluster/tiers.rs"]
+mod tiers;
 #[path = "sim_cluster/watcher.rs"]
 mod watcher;
 #[path = "sim_cluster/world.rs"]
@@ -122,6 +132,8 @@ pub struct Setup {
     link: bool,
     /// Share groups read the topics. No seed draws that.
     shares: bool,
+    /// The topics are tiered. No seed draws that.
+    tiers: bool,
     /// So many controllers are replaced by empty nodes. No seed draws that.
     replacements: usize,
     /// Brokers have different numbers of shards, and another number after each start. No seed draws that.
@@ -235,6 +247,56 @@ fn link_and_share_mutants_are_caught() {
     catch(ComparesCopyingOnly, "SyncedIsTrue");
     catch(LateCopyRewinds, "CopiesNeverRewind");
     catch(RotatesByEpoch, "PartitionsTakeTurns");
+}
+
+fn with_tiers() -> Setup {
+    let settings = &[("unclean.recovery.timeout.ms", "1000")];
+    Setup { tiers: true, settings, ..Setup::default() }
+}
+
+#[test]
+fn tiers_keep_their_promises() {
+    let runs = run_seeds(with_tiers(), 12, &[]);
+    assert_mean(&runs, "bytes uploaded", 10_000.0, |run| Some(run.tiered?.0));
+    assert_mean(&runs, "gets of records", 50.0, |run| Some(run.tiered?.1));
+}
+
+#[test]
+fn share_groups_read_both_tiers() {
+    let runs = run_seeds(Setup { tiers: true, link: false, ..with_link_and_shares() }, 3, &[]);
+    assert_mean(&runs, "records accepted", 30.0, |run| run.accepted);
+}
+
+#[test]
+fn tier_mutants_are_caught() {
+    use coordinator::cluster::tiers::TierMutant::*;
+    let wanted = std::env::var("MUTANT").unwrap_or_default();
+    let all = [
+        (UploadsUndecided, "ExactlyOnceCopy"),
+        (CommitsUnfenced, "TierIsFenced"),
+        (UploadsWholeSegments, "NoGapNoOverlap"),
+        (CommitsFailedUploads, "SomewhereAlways"),
+        (CountsTwice, "CountedOnce"),
+        (DeletesLocally, "DeletedStaysDeleted"),
+        (ForgetsAborts, "ExactlyOnceCopy"),
+        (TrustsDownloads, "SameAnswer"),
+        (IgnoresFetchSize, "FetchIsBounded"),
+        (RestartsWithoutProducers, "SameAnswer"),
+        (InheritsSeal, "Restorable"),
+    ];
+    for (mutant, invariant) in all.into_iter().filter(|it| format!("{:?}", it.0).contains(&wanted))
+    {
+        let run = |seed, mutant: Option<_>| match engine::mutants::with(mutant, || {
+            run(seed, with_tiers())
+        }) {
+            Err(how) if mutant.is_some() && !how.starts_with(invariant) => {
+                println!("seed {seed} breaks another invariant: {:?}", how.lines().next());
+                Ok(())
+            }
+            outcome => outcome.map(drop),
+        };
+        seeds::catch(mutant, run);
+    }
 }
 
 fn with_lost_files() -> Setup {

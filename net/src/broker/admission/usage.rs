@@ -99,6 +99,12 @@ impl Ledger for Usage {
     }
 }
 
+impl<L: Ledger> Ledger for std::sync::Arc<L> {
+    fn charge(&self, meter: Meter, units: f64, now: Instant) -> Duration {
+        L::charge(self, meter, units, now)
+    }
+}
+
 /// The counters of one broker.
 #[derive(Debug, Default)]
 pub struct Usage(Mutex<Counters>, WeakMap<(u64, u64), AtomicU64>);

@@ -112,8 +112,13 @@ async fn on_loss<E: NetEnv>(
     }
     let (log, recovered) = stores.open(env, id, config).await?;
     // Followers would delete their own copies of the oldest records.
-    if let Some(head) = lost.first().filter(|first| is_alone && first.start <= log.start())
-        && let Err(error) = log.delete_before(head.end, log.end()).await
+    let head = lost.first().filter(|first| is_alone && first.start <= log.start()).map(|it| it.end);
+    // The bucket serves all below the local start.
+    let uploaded = cx.image().cluster().tiers().get(id).map(|tier| tier.frontier().min(log.end()));
+    let evicted =
+        uploaded.and_then(|end| Some(lost.iter().rfind(|it| it.start < end)?.end.min(end)));
+    if let Some(to) = head.max(evicted)
+        && let Err(error) = log.delete_before(to, log.end()).await
     {
         tracing::warn!(%id, %error, "the log start was not moved");
     }

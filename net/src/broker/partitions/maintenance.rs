@@ -135,7 +135,7 @@ pub async fn store_extents<E: NetEnv>(partitions: Rc<Partitions<E>>) {
 
 /// Whether a topic is a mirror whose log start follows its source's. Its segments end elsewhere, so retention here would
 /// delete records that the source still serves.
-fn follows_source(image: &Image, topic: TopicId) -> bool {
+pub(super) fn follows_source(image: &Image, topic: TopicId) -> bool {
     let links = image.cluster().links();
     links.read_only(topic).and_then(|it| links.link(&it.link)).is_some_and(|it| !it.keeps_deleted)
 }

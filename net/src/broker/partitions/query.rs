@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::log::retention::DeleteError;
+use engine::log::{ReadError, Timed};
 use engine::producers::ActiveProducer;
 use engine::time::Timestamp;
 use replication::{Isolation, Partition};
@@ -13,7 +14,6 @@ use replication::{Isolation, Partition};
 use crate::broker::deadline::in_time;
 use crate::broker::moves::{self, Move};
 use crate::broker::partitions::{Partitions, Unavailable};
-use crate::broker::queues::Work;
 use crate::broker::read::Fault;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
@@ -79,6 +79,12 @@ pub enum Point {
     MaxTimestamp,
     /// The first committed record at or after this time.
     Time(Timestamp),
+    /// The first record on the leader's disk.
+    EarliestLocal,
+    /// The last record in the bucket.
+    LatestTiered,
+    /// The first record of a tiered topic that is not in the bucket.
+    EarliestPending,
 }
 
 /// The result of a query.
@@ -156,7 +162,9 @@ impl Query {
 /// lingers over those while nobody waits. A slow device delays all of `asks` once, by [`SYNC_WAIT_MAX`].
 pub(crate) async fn await_syncs<E: NetEnv>(partitions: &Partitions<E>, asks: &[Query]) {
     let asks = asks.iter().filter(|ask| match ask {
-        Query::FindOffset { point, .. } => *point != Point::Earliest,
+        Query::FindOffset { point, .. } => {
+            matches!(point, Point::Latest | Point::MaxTimestamp | Point::Time(_))
+        }
         other => matches!(other, Query::DeleteBefore { .. }),
     });
     let unsynced = asks.filter_map(|ask| partitions.opened(ask.partition())).filter_map(|it| {
@@ -184,21 +192,22 @@ pub async fn tell<E: NetEnv>(partitions: &Rc<Partitions<E>>, ask: Query) -> Quer
                 let lag = log.end().value().saturating_sub(progress.end.get());
                 (to, progress.bytes.get(), lag)
             });
-            Size { bytes: log.size(), start: log.start(), end: log.end(), dir, future }
+            Size { bytes: log.size(), start: partition.log_start(), end: log.end(), dir, future }
         })),
         Query::FindOffset { tenant, point, leader_epoch, isolation, .. } => {
-            let _place = match point {
-                Point::Earliest | Point::Latest => None,
-                _ => Some(partitions.cx.queues.enter(tenant, Work::Lookup).await),
-            };
             let found = match partition {
-                Ok(partition) => find(&partition, point, leader_epoch, isolation).await,
+                Ok(partition) => {
+                    find(&Tiered(partitions, tenant), &partition, point, leader_epoch, isolation)
+                        .await
+                }
                 Err(error) => Err(error.into()),
             };
             QueryResult::FoundOffset(found)
         }
         Query::DeleteBefore { to, .. } => QueryResult::DeletedBefore(match partition {
-            Ok(partition) => partition.delete_before(to).await.map_err(NotDeleted::from),
+            Ok(partition) => {
+                partitions.delete_before(&partition, to).await.map_err(NotDeleted::from)
+            }
             Err(error) => Err(error.into()),
         }),
         Query::LowWatermark(_) => QueryResult::LowWatermark(
@@ -222,6 +231,42 @@ pub async fn tell<E: NetEnv>(partitions: &Rc<Partitions<E>>, ask: Query) -> Quer
     }
 }
 
+/// The lookups that need more than a partition's memory.
+trait Lookups<E: NetEnv> {
+    /// The first record at or after a time; without one, the first with the largest timestamp.
+    async fn by_time(
+        &self,
+        partition: &Partition<E>,
+        time: Option<Timestamp>,
+        isolation: Isolation,
+    ) -> Result<Option<Timed>, ReadError>;
+    /// The end of the uploaded records, if the topic is tiered.
+    fn uploaded(&self, partition: &Partition<E>) -> Option<Offset>;
+}
+
+/// Those of a shard, for one client.
+struct Tiered<'p, E: NetEnv>(&'p Partitions<E>, Tenant);
+
+impl<E: NetEnv> Lookups<E> for Tiered<'_, E> {
+    async fn by_time(
+        &self,
+        partition: &Partition<E>,
+        time: Option<Timestamp>,
+        isolation: Isolation,
+    ) -> Result<Option<Timed>, ReadError> {
+        match time {
+            Some(time) => self.0.find_time(partition, (time, isolation), Some(self.1)).await,
+            None => self.0.max_time(partition, isolation, self.1).await,
+        }
+    }
+
+    fn uploaded(&self, partition: &Partition<E>) -> Option<Offset> {
+        let (id, image) = (partition.log().identity(), self.0.cx.image());
+        let tier = image.cluster().tiers().get(id).filter(|tier| tier.has_records());
+        self.0.archive().has(id).then(|| tier.map_or(Offset::ZERO, |tier| tier.end))
+    }
+}
+
 /// Kafka's `Partition.fetchOffsetForTimestamp`, `UnifiedLog.fetchOffsetByTimestamp`.
 ///
 /// A new leader may not know at once how far its predecessor had committed. Until it does, its high
@@ -229,6 +274,7 @@ pub async fn tell<E: NetEnv>(partitions: &Rc<Partitions<E>>, ask: Query) -> Quer
 /// the high watermark: the end, the largest timestamp, or the absence of newer records (KIP-207).
 /// It does return records found below the high watermark.
 async fn find<E: NetEnv>(
+    lookups: &impl Lookups<E>,
     partition: &Partition<E>,
     point: Point,
     leader_epoch: Option<LeaderEpoch>,
@@ -236,13 +282,24 @@ async fn find<E: NetEnv>(
 ) -> Result<Option<Found>, Fault> {
     partition.check_epoch(leader_epoch)?;
     let settled = partition.is_settled();
+    let (start, at) = (partition.log_start(), |offset: Option<Offset>| {
+        let leader_epoch = |offset| partition.epoch_at(offset).unwrap_or_else(|| partition.epoch());
+        Ok(offset.map(|offset| Found {
+            timestamp: Timestamp::NONE,
+            offset,
+            leader_epoch: leader_epoch(offset),
+        }))
+    });
     let timed = match point {
-        Point::Earliest => {
-            let offset = partition.log().start();
-            let written = partition.log().with_epochs(|epochs| epochs.epoch_at(offset));
-            let leader_epoch = written.unwrap_or_else(|| partition.epoch());
-            return Ok(Some(Found { timestamp: Timestamp::NONE, offset, leader_epoch }));
+        Point::Earliest => return at(Some(start)),
+        Point::EarliestLocal => return at(Some(start.max(partition.log().start()))),
+        Point::LatestTiered => {
+            return at(lookups
+                .uploaded(partition)
+                .and_then(|end| end.value().checked_sub(1))
+                .map(Offset::new));
         }
+        Point::EarliestPending => return at(lookups.uploaded(partition).map(|end| end.max(start))),
         Point::Latest | Point::MaxTimestamp if !settled => {
             return Err(Fault::Unsettled);
         }
@@ -250,8 +307,8 @@ async fn find<E: NetEnv>(
             let (offset, leader_epoch) = (partition.bound(isolation), partition.epoch());
             return Ok(Some(Found { timestamp: Timestamp::NONE, offset, leader_epoch }));
         }
-        Point::MaxTimestamp => partition.max_time(isolation).await?,
-        Point::Time(from) => match partition.find_time(from, isolation).await? {
+        Point::MaxTimestamp => lookups.by_time(partition, None, isolation).await?,
+        Point::Time(from) => match lookups.by_time(partition, Some(from), isolation).await? {
             None if !settled => return Err(Fault::Unsettled),
             found => found,
         },
@@ -281,6 +338,27 @@ mod tests {
     const ME: BrokerId = BrokerId(1);
     const OTHER: BrokerId = BrokerId(2);
 
+    /// The lookups of a partition without a shard.
+    struct Local;
+
+    impl Lookups<SimEnv> for Local {
+        async fn by_time(
+            &self,
+            partition: &Partition<SimEnv>,
+            time: Option<Timestamp>,
+            isolation: Isolation,
+        ) -> Result<Option<Timed>, ReadError> {
+            match time {
+                Some(time) => partition.find_time(time, isolation).await,
+                None => partition.max_time(isolation).await,
+            }
+        }
+
+        fn uploaded(&self, _: &Partition<SimEnv>) -> Option<Offset> {
+            None
+        }
+    }
+
     /// The partition in a life of this machine, led in `epoch`.
     async fn lead(env: &SimEnv, epoch: i32, isr: &[BrokerId]) -> Partition<SimEnv> {
         let id = TopicPartition { topic: TopicId::random(1, 2), partition: PartitionIndex(0) };
@@ -309,7 +387,7 @@ mod tests {
             // The other replica's log end is not known yet.
             let partition = lead(&env, 4, &[ME, OTHER]).await;
             let find = async |point| {
-                let found = find(&partition, point, None, Isolation::Uncommitted).await;
+                let found = find(&Local, &partition, point, None, Isolation::Uncommitted).await;
                 found.map(|found| found.map(|found| found.offset.value()))
             };
             for point in [Point::Latest, Point::MaxTimestamp, Point::Time(Timestamp(0))] {

@@ -9,13 +9,14 @@ use std::time::Duration;
 use engine::env::Piece;
 use engine::histogram::raise;
 use engine::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
-use engine::log::{Aborted, ReadError, Span};
+use engine::log::{self, Aborted, ReadError, Span};
 use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::time::Instant;
 use engine::wait::Watch;
 use replication::leader::EpochMismatch;
 use replication::{Isolation, Partition};
 use smallvec::SmallVec;
+use tiering::archive::Reading;
 
 use crate::broker::admission::grants::Demand;
 use crate::broker::context::ShardContext;
@@ -106,6 +107,8 @@ pub struct Found {
     pub held: Option<Held>,
     /// The follower that the client should read from. There are no batches then.
     pub preferred: Option<BrokerId>,
+    /// The batches are on their way from the bucket. There are none then, and no further read would find any.
+    pub is_pending: bool,
 }
 
 /// Why nothing was read.
@@ -187,7 +190,16 @@ pub(crate) async fn read_cached<E: NetEnv>(
                 }
             };
             *part = ReadPart::of(&partitions.cx, &partition, spec);
-            let events = next_events(&partition, spec.isolation);
+            let mut events = next_events(&partition, spec.isolation);
+            if spec.from < partition.log().start() && part.has_more(spec) {
+                let (read, download) =
+                    read_remote(partitions, &partition, spec, left.min(spec.bytes_max), None);
+                part.read = read.unwrap_or_else(|| Ok(Found::default()));
+                download.into_iter().for_each(|download| events.urgent[0] = download);
+                arm(Ready { id: spec.id, slot: *slot }, events);
+                left = left.saturating_sub(part.bytes());
+                continue;
+            }
             arm(Ready { id: spec.id, slot: *slot }, events);
             // Batches came while nobody watched, and the journal still lingers over them.
             if partition.log().end() > part.high_watermark {
@@ -308,8 +320,11 @@ fn examine<E: NetEnv>(partition: &Partition<E>, spec: &ReadSpec) -> Result<Found
     {
         return Ok(Found { preferred: Some(follower), ..Found::default() });
     }
-    let (asked, start, end) = (spec.from, partition.log().start(), partition.log().end());
-    match (start..=end).contains(&asked) {
+    let (asked, start, end) = (spec.from, partition.log_start(), partition.log().end());
+    // Only a leader reads the bucket.
+    match (start..=end).contains(&asked)
+        && (asked >= partition.log().start() || partition.is_leader())
+    {
         true => Ok(Found::default()),
         false => Err(ReadError::OutOfRange { asked, start, end }.into()),
     }
@@ -323,7 +338,13 @@ async fn read_batches<E: NetEnv>(
     bytes_max: usize,
     oversized_for: Option<&Reader>,
 ) -> Result<Found, Fault> {
-    if let Some(span) = partition.span(spec.from, bytes_max, spec.isolation).await {
+    let from = spec.from.max(partition.log().start());
+    if from > spec.from
+        && let (Some(read), _) = read_remote(partitions, partition, spec, bytes_max, oversized_for)
+    {
+        return read;
+    }
+    if let Some(span) = partition.span(from, bytes_max, spec.isolation).await {
         let tail = partition.tail(span.next, bytes_max - span.piece.size(), spec.isolation);
         let mut found = Found::default();
         for Span { piece, next } in std::iter::once(span).chain(tail) {
@@ -333,15 +354,20 @@ async fn read_batches<E: NetEnv>(
         }
         return Ok(found);
     }
-    let read = partition.read(spec.from, bytes_max, oversized_for.is_some(), spec.isolation).await;
-    let chunk = read?;
-    // No Fetch has reserved memory for such a batch. Without memory its client has to ask again.
-    let held = match oversized_for.filter(|_| chunk.bytes > bytes_max) {
-        Some(reader) if !reader.account.fetch_takes(chunk.bytes) => {
-            partitions.cx.hit(Limit::RequestMemory, reader.tenant);
+    let chunk = match partition.read(from, bytes_max, oversized_for.is_some(), spec.isolation).await
+    {
+        // It has just been evicted, and the next read goes to the bucket.
+        Err(ReadError::OutOfRange { start, .. })
+            if (partition.log_start()..start).contains(&spec.from) =>
+        {
             return Ok(Found::default());
         }
-        reader => reader.map(|reader| reader.account.hold(chunk.bytes)),
+        chunk => chunk?,
+    };
+    let Some(held) =
+        hold(partitions, oversized_for.filter(|_| chunk.bytes > bytes_max), chunk.bytes)
+    else {
+        return Ok(Found::default());
     };
     let aborted = match spec.isolation {
         Isolation::Uncommitted => Some(Vec::new()),
@@ -351,6 +377,67 @@ async fn read_batches<E: NetEnv>(
     let pieces = chunk.slices.into_iter().map(Piece::Memory).collect();
     let next = (chunk.bytes > 0).then_some(chunk.next);
     Ok(Found { next, pieces, bytes: chunk.bytes, aborted, held, ..Found::default() })
+}
+
+/// No Fetch has reserved memory for a batch that exceeds its limit. `None`: there is none, and its client has to ask again.
+fn hold<E: NetEnv>(
+    partitions: &Partitions<E>,
+    reader: Option<&Reader>,
+    bytes: usize,
+) -> Option<Option<Held>> {
+    match reader {
+        Some(reader) if !reader.account.fetch_takes(bytes) => {
+            partitions.cx.hit(Limit::RequestMemory, reader.tenant);
+            None
+        }
+        reader => Some(reader.map(|reader| reader.account.hold(bytes))),
+    }
+}
+
+/// The read of an offset below the local start, and the watch of its download. No read if the local log has the next batch.
+#[cold]
+#[expect(clippy::type_complexity, reason = "it has two callers")]
+fn read_remote<E: NetEnv>(
+    partitions: &Partitions<E>,
+    partition: &Partition<E>,
+    spec: &ReadSpec,
+    bytes_max: usize,
+    oversized_for: Option<&Reader>,
+) -> (Option<Result<Found, Fault>>, Option<(Watch, u64)>) {
+    let limit = log::Limit {
+        bytes_max,
+        bound: partition.bound(spec.isolation),
+        at_least_one: oversized_for.is_some(),
+    };
+    let read =
+        match partitions.archive().read(spec.id, spec.from, partition.log().start(), limit) {
+            Reading::Batches(block) => {
+                let bytes = block.bytes();
+                let found = hold(partitions, oversized_for.filter(|_| bytes > bytes_max), bytes)
+                    .map(|held| Found {
+                        next: (bytes > 0).then_some(block.end),
+                        aborted: if spec.isolation == Isolation::Committed {
+                            block.aborted
+                        } else {
+                            Vec::new()
+                        },
+                        pieces: block.slices.into_iter().map(Piece::Memory).collect(),
+                        bytes,
+                        held,
+                        ..Found::default()
+                    });
+                Ok(found.unwrap_or_default())
+            }
+            Reading::Pending(watch, value) => {
+                return (
+                    Some(Ok(Found { is_pending: true, ..Found::default() })),
+                    Some((watch, value)),
+                );
+            }
+            Reading::Failed(fault) => Err(super::tiers::unreadable(fault).into()),
+            _ => return (None, None),
+        };
+    (Some(read), None)
 }
 
 /// The next changes of a partition that a consumer can see.
@@ -368,7 +455,7 @@ impl ReadPart {
     /// The offsets of a partition, without batches.
     fn of<E: NetEnv>(cx: &ShardContext<E>, partition: &Partition<E>, spec: &ReadSpec) -> ReadPart {
         raise(&cx.metrics().partition_reads, 1);
-        let (high_watermark, log_start) = (partition.high_watermark(), partition.log().start());
+        let (high_watermark, log_start) = (partition.high_watermark(), partition.log_start());
         let last_stable = partition.log().last_stable(high_watermark);
         let mut part =
             ReadPart { high_watermark, last_stable, log_start, read: Ok(Found::default()) };
@@ -404,7 +491,7 @@ impl ReadPart {
 
     /// Whether the client may see records behind its batches.
     pub(crate) fn has_more(&self, spec: &ReadSpec) -> bool {
-        matches!(self.read, Ok(Found { next, diverging: None, preferred: None, .. })
+        matches!(self.read, Ok(Found { next, diverging: None, preferred: None, is_pending: false, .. })
             if next.unwrap_or(spec.from) < self.end(spec.isolation))
     }
 

@@ -28,6 +28,13 @@ impl<E: NetEnv> Shard<E> {
         self.stores.begin(&image);
         let delta = Delta::between(&before, &image);
         let me = self.options().me;
+        let (tiers_before, tiers) = (before.cluster().tiers(), image.cluster().tiers());
+        for id in tiers_before.changed(tiers).into_iter().filter(|id| self.owns(*id)) {
+            self.opened(id).inspect(|partition| self.partitions().adopt(id, partition));
+        }
+        if self.index == 0 && !tiers.purges().eq(tiers_before.purges()) {
+            self.partitions().archive().on_purges();
+        }
         self.take_settings(&image);
         for replica in delta.replica_changes(me).filter(|replica| self.owns(replica.id)) {
             if let Some(after) = replica.after

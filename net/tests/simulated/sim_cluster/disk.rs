@@ -59,3 +59,14 @@ pub fn first_divergence(one: &[u8], other: &[u8]) -> Option<Offset> {
     let differs = |(base, own): &(Offset, _)| known.get(base).is_some_and(|theirs| theirs != own);
     headers(other).map(identity).find(differs).map(|(base, _)| base)
 }
+
+/// Cuts off the batches that only one of two replicas has evicted.
+pub fn trim_to_common_start(one: &mut Vec<u8>, other: &mut Vec<u8>) {
+    let start = |log: &[u8]| headers(log).next().map_or(Offset::MAX, Header::base_offset);
+    let start = start(one).max(start(other));
+    for log in [one, other] {
+        let below: usize =
+            headers(log).take_while(|it| it.base_offset() < start).map(Header::size).sum();
+        log.drain(..below);
+    }
+}

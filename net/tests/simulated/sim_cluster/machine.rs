@@ -26,6 +26,7 @@ use super::Mutant;
 use super::groups::{ASSIGNMENT_INTERVAL, GroupNumbers, HEARTBEAT};
 use super::identities;
 use super::single::Limits;
+use super::tiers::TierNumbers;
 
 /// Where clients come in …
 pub const CLIENT_PORT: u16 = 9092;
@@ -81,6 +82,8 @@ pub struct Numbers {
     pub uneven: Option<u64>,
     /// Settings beyond the usual ones.
     pub settings: &'static [(&'static str, &'static str)],
+    /// The numbers for tiered storage, if the run has a bucket.
+    pub tiers: Option<TierNumbers>,
     pub mutant: Option<Mutant>,
 }
 
@@ -104,6 +107,7 @@ impl Numbers {
             has_racks: false,
             uneven: None,
             settings: &[],
+            tiers: None,
             mutant,
         }
     }
@@ -231,7 +235,8 @@ impl Machine {
     }
 
     fn resolved(&self) -> Resolved {
-        let flags = self.settings().into_iter();
+        let of_tiers = self.numbers.tiers.iter().flat_map(TierNumbers::settings);
+        let flags = self.settings().into_iter().chain(of_tiers);
         let flags = flags.map(|(name, value)| ("--test", name, value)).collect();
         resolve(Inputs { flags, ..Inputs::default() }).expect("a good configuration")
     }
@@ -243,6 +248,7 @@ impl Machine {
             Options::new(self.resolved(), ClusterId::new(numbers.cluster), self.shards());
         options.security = Arc::new(Security::load(&options.broker.security).expect("no files"));
         options.bounds.span_bytes_min = 1;
+        numbers.tiers.inspect(|tiers| tiers.apply(&mut options, numbers.cluster));
         if let Some(mutant) = numbers.mutant {
             self.mutate(&mut options, mutant);
         }

@@ -85,6 +85,20 @@ pub enum Invariant {
     /// A client without ACLs is denied every write, read and deletion, by every node at any time.
     /// So is a write under the producer id of another user.
     IntruderIsDenied,
+    /// The controller takes a tier's entry only from the present leader, and none falls back.
+    TierIsFenced,
+    /// The objects of a tier follow each other from its start to its end.
+    NoGapNoOverlap,
+    /// Each record is on a disk or in the bucket.
+    SomewhereAlways,
+    /// Retention by size keeps that size, and not much more.
+    CountedOnce,
+    /// Records, times and producers are the same from either tier.
+    SameAnswer,
+    /// A Fetch returns no more than its size, or one batch.
+    FetchIsBounded,
+    /// The newest seals lead to all that was uploaded, and a new cluster serves it.
+    Restorable,
     /// A mirror serves the bytes of its source.
     MirrorEqualsSource,
     /// A group that moves when its link says `synced` goes on exactly where it has stopped.

@@ -119,7 +119,10 @@ impl Shares {
             while missing().is_some() {
                 world.sim.sleep(Duration::from_millis(100)).await;
             }
-            while let Err(stop) = worker.check_turns(&ends).await {
+            // A partition whose records are being downloaded lets the others go first.
+            while !world.has_tiers()
+                && let Err(stop) = worker.check_turns(&ends).await
+            {
                 worker.forget_sessions();
                 if !worker.member.again(&stop).await {
                     break;

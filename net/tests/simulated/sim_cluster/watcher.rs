@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use futures_lite::future;
 use net::cluster::controller_client::Controllers;
 use security::Connector;
 
+use super::bucket::Store;
 use super::oracle::{Broken, Invariant, Kept, Oracle, broken};
 
 /// All observations of the cluster.
@@ -32,6 +33,8 @@ pub struct Registry {
     /// The same by name, in the order in which it was seen.
     history: RefCell<BTreeMap<(String, i32), Vec<Led>>>,
     pub elections: Cell<u64>,
+    /// The bucket, if the run has one.
+    pub store: RefCell<Weak<Store>>,
 }
 
 /// A leader, and when it was first seen.
@@ -51,6 +54,7 @@ impl Registry {
             newest: RefCell::new(Arc::new(Image::empty())),
             history: RefCell::default(),
             elections: Cell::new(0),
+            store: RefCell::default(),
         }
     }
 
@@ -97,6 +101,7 @@ impl Registry {
             return Ok(());
         }
         self.newest.replace(image.clone());
+        self.store.borrow().upgrade().map_or(Ok(()), |store| store.on_image(&before, &image))?;
         self.differences(env, &before, &image)
     }
 

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::cluster::tiers::is_tiered;
 use coordinator::image::Image;
 use engine::env::Queue;
 use engine::env::sim::{End, Node, Random, Sim, seeds};
@@ -18,14 +19,17 @@ use net::history::{History, Op};
 use net::hosted::groups::OFFSETS_TOPIC;
 use net::hosted::transactions::TRANSACTIONS_TOPIC;
 use net::wire::ErrorCode;
-use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic};
+use net::wire::create_topics::{
+    CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic,
+};
 
 use super::Setup;
+use super::bucket::State;
 use super::client::ClusterClient;
 use super::consumer::{consume, read_whole};
 use super::copier::COPY;
 use super::copies::Copies;
-use super::disk::{first_divergence, is_compacted};
+use super::disk::{first_divergence, is_compacted, trim_to_common_start};
 use super::groups::{GroupNumbers, Groups};
 use super::identities::{NODE, connector, user_of};
 use super::intruder::Intruder;
@@ -38,6 +42,7 @@ use super::oracle::{Broken, Invariant, Kept, Oracle, Place, broken};
 use super::producer::produce;
 use super::share_worker::Shares;
 use super::single::Limits;
+use super::tiers::{TierNumbers, Tiers};
 use super::watcher::{Registry, is_whole, watch};
 
 /// A topic of the run.
@@ -68,6 +73,7 @@ const COPY_STREAM: u64 = 1_001;
 const OPERATOR_STREAM: u64 = 2_000;
 const DELETER_STREAM: u64 = 2_001;
 const LINK_STREAM: u64 = 2_100;
+const TIER_STREAM: u64 = 2_200;
 /// The same for whether the listeners authenticate.
 const IDENTITY_STREAM: u64 = 3_175;
 /// Within so long of virtual time everything is acknowledged when all is well again.
@@ -95,6 +101,8 @@ pub struct Summary {
     pub moves: Option<u64>,
     /// Records that a share group has accepted.
     pub accepted: Option<u64>,
+    /// The bytes in the bucket, and the gets of them.
+    pub tiered: Option<(u64, u64)>,
 }
 
 /// The summary of a run's groups.
@@ -123,6 +131,7 @@ pub struct World {
     copies: Option<Copies>,
     link: Option<Link>,
     shares: Option<Shares>,
+    tiers: Option<Tiers>,
     /// The client that changes settings, where there is one.
     pub operator: Option<Operator>,
     /// The client that deletes records of the operator's topic, and how often that was acknowledged.
@@ -171,6 +180,7 @@ pub fn run_world(world: World, setup: Setup) -> Result<Summary, String> {
         deletions: world.deletions.get(),
         moves: world.link.as_ref().map(|link| link.moves.value()),
         accepted: world.shares.as_ref().map(Shares::accepted),
+        tiered: world.tiers.as_ref().map(|it| (Tiers::uploaded(&world), it.store.reads.get())),
         denied: world.intruder.as_ref().map(|intruder| intruder.denied.get()),
     })
 }
@@ -181,18 +191,20 @@ impl World {
         let random = sim.workload(0);
         // From a source of their own: what else happens on a seed does not depend on them.
         let of_groups = sim.workload(GROUP_STREAM);
-        // Lasting faults take long, so the costly workloads are rarer beside them.
-        let rarer = if setup.lasting { 5 } else { 1 };
+        // Lasting faults and tiers take long, so the costly workloads are rarer beside them.
+        let rarer = if setup.lasting || setup.tiers { 5 } else { 1 };
         let has =
             |random: &Random, one_in: u64| !setup.is_single && random.chance(1, one_in * rarer);
         let groups = (has(&of_groups, 2) || setup.groups).then(|| GroupNumbers::draw(&of_groups));
-        let copies = has(&sim.workload(COPY_STREAM), 2) || setup.copies;
+        let of_copies = sim.workload(COPY_STREAM);
+        let copies = has(&of_copies, 2) || setup.copies || setup.tiers && of_copies.chance(1, 6);
         let is_secure = has(&sim.workload(IDENTITY_STREAM), 3) || setup.identities;
         let mut numbers = Numbers::draw(&random, groups.clone(), setup.mutant);
         numbers.uneven = setup.uneven.then(|| random.below(u64::MAX));
         numbers.single = setup.is_single.then(|| Limits::draw(&random));
         (numbers.is_secure, numbers.has_racks) = (is_secure, setup.racks);
         numbers.settings = setup.settings;
+        numbers.tiers = setup.tiers.then(|| TierNumbers::draw(&sim.workload(TIER_STREAM)));
         if setup.lasting {
             // A leader tells a silent follower from a slow one only after several fetches.
             numbers.lag_max += Duration::from_millis(2_200);
@@ -249,6 +261,7 @@ impl World {
             copies: copies.then(|| Copies::new(|| sim.node())),
             link: setup.link.then(|| Link::new(|| sim.node(), &sim.workload(LINK_STREAM))),
             shares: setup.shares.then(|| Shares::new(sim.node())),
+            tiers: numbers.tiers.map(|numbers| Tiers::new(&sim, numbers)),
             operator: None,
             deleter: None,
             deletions: Cell::new(0),
@@ -261,6 +274,10 @@ impl World {
             has_setbacks: setup.setbacks,
             sim,
         };
+        world
+            .tiers
+            .iter()
+            .for_each(|it| _ = world.registry.store.replace(Rc::downgrade(&it.store)));
         let of_operator = world.sim.workload(OPERATOR_STREAM);
         if has(&of_operator, 3) {
             let member = world.member_on(&world.sim.node(), OPERATOR_STREAM as u32, "operator");
@@ -276,6 +293,10 @@ impl World {
     /// Whether it is a cluster of one.
     pub fn is_single(&self) -> bool {
         self.machines.len() == 1
+    }
+
+    pub fn has_tiers(&self) -> bool {
+        self.tiers.is_some()
     }
 
     /// Notes a fault or a restart.
@@ -341,6 +362,9 @@ impl World {
         if let Some(link) = &self.link {
             Box::pin(link.begin(self, &calm)).await?;
         }
+        if let Some(tiers) = &self.tiers {
+            Box::pin(tiers.begin(self, &admin, &calm)).await?;
+        }
         if let Some(shares) = &self.shares {
             Box::pin(shares.begin(self, &finish)).await?;
         }
@@ -389,7 +413,14 @@ impl World {
                 self.inject_faults().await;
             }
         };
+        let of_bucket = async {
+            match &self.tiers {
+                Some(tiers) => tiers.inject_faults(self).await,
+                None => std::future::pending().await,
+            }
+        };
         let faults = future::zip(future::zip(inject(), inject()), self.operate());
+        let faults = future::or(async { _ = faults.await }, of_bucket);
         let creating = async {
             for number in 0..100 {
                 self.sim.sleep(Duration::from_millis(700)).await;
@@ -400,13 +431,14 @@ impl World {
         let faulty = async {
             future::or(
                 async {
-                    future::or(async { _ = faults.await }, self.delete_records()).await;
+                    future::or(faults, self.delete_records()).await;
                     Ok(())
                 },
                 creating,
             )
             .await?;
             self.heal();
+            self.tiers.iter().for_each(|it| it.set(self, State::Well));
             calm.raise(1);
             Ok(())
         };
@@ -422,6 +454,9 @@ impl World {
         }
         self.compare().await?;
         self.check_topics()?;
+        if let Some(tiers) = &self.tiers {
+            Box::pin(tiers.finish(self)).await?;
+        }
         self.compare_replicas().await?;
         let report = std::mem::take(&mut *self.history.borrow_mut()).evaluate();
         if let Some((anomaly, found)) = report.anomalies().next() {
@@ -479,8 +514,9 @@ impl World {
 
     /// Creates a topic, for as long as it takes.
     pub async fn create(&self, admin: &ClusterClient, name: &str, partitions: i32) -> Kept {
+        let settings = self.tiers.as_ref().map(|it| it.settings_of(name)).unwrap_or_default();
         loop {
-            match create_once(admin, name, partitions).await {
+            match create_once(admin, name, partitions, &settings).await {
                 Ok(Some(id)) => {
                     self.created.borrow_mut().insert(name.to_owned(), id);
                     return Ok(());
@@ -562,12 +598,15 @@ impl World {
                 let holds = |it: &&Machine| partition.replicas.contains(&BrokerId(it.id));
                 for machine in self.machines.iter().filter(holds) {
                     let bytes = super::disk::read(machine, topic, index).await;
-                    let bytes = match bytes {
+                    let mut bytes = match bytes {
                         Ok(bytes) => bytes,
                         Err(how) => return broken(Invariant::LogMatching, how),
                     };
                     let (name, expected) =
                         first.get_or_insert_with(|| (machine.name(), bytes.clone()));
+                    if is_tiered(&topic.overrides) {
+                        trim_to_common_start(expected, &mut bytes);
+                    }
                     // State machines are never at rest: sessions expire, and that is written.
                     // Records in flight at the end may be on only some replicas.
                     let is_at_rest = ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name);
@@ -610,6 +649,7 @@ impl World {
         loop {
             self.sim.sleep(Duration::from_millis(if self.is_single() { 5 } else { 20 })).await;
             self.oracle.verdict()?;
+            self.tiers.iter().try_for_each(Tiers::check)?;
             for machine in &self.machines {
                 let Some(why) = machine.over() else { continue };
                 let end = if why.is_empty() { End::Kill } else { End::PowerCut };
@@ -630,12 +670,19 @@ impl World {
 }
 
 /// A topic's id; `None` if it was there.
-async fn create_once(admin: &ClusterClient, name: &str, partitions: i32) -> Come<Option<TopicId>> {
+async fn create_once(
+    admin: &ClusterClient,
+    name: &str,
+    partitions: i32,
+    settings: &[(&str, String)],
+) -> Come<Option<TopicId>> {
+    let configs = settings.iter().map(|(name, value)| RequestConfig { name, value: Some(value) });
     let line = admin.any().await?;
     let wanted = [RequestTopic {
         name,
         num_partitions: partitions,
         replication_factor: 3,
+        configs: configs.collect(),
         ..Default::default()
     }];
     let message = CreateTopicsRequest { topics: (&wanted).into(), ..Default::default() };

@@ -1,0 +1,100 @@
+//! A shard as the [`Host`] of its [`Archive`]: clocks, tasks, settings and the controller.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use coordinator::controller::{Reply, Request, TierChange};
+use coordinator::image::Image;
+use engine::env::Queue;
+use engine::log::Aside;
+use engine::time::{Instant, Timestamp};
+use futures_lite::future;
+use tiering::Wait;
+use tiering::archive::Archive;
+use tiering::host::Host;
+use tiering::policy::Settings;
+
+use crate::broker::context::ShardContext;
+use crate::config;
+use crate::config::dynamic::Dynamic;
+use crate::env::NetEnv;
+
+struct ShardHost<E: NetEnv> {
+    cx: Rc<ShardContext<E>>,
+    /// The settings that follow from these dynamic ones.
+    settings: RefCell<Option<(Rc<Dynamic>, Settings)>>,
+}
+
+pub(super) fn archive<E: NetEnv>(cx: &Rc<ShardContext<E>>) -> Rc<Archive> {
+    let (host, options) =
+        (ShardHost { cx: cx.clone(), settings: RefCell::default() }, cx.options());
+    Archive::new(Box::new(host), options.remote.clone(), cx.index, options.tier_sizes)
+}
+
+impl<E: NetEnv> Host for ShardHost<E> {
+    fn now(&self) -> Instant {
+        self.cx.env().now()
+    }
+
+    fn wall(&self) -> Timestamp {
+        self.cx.env().wall()
+    }
+
+    fn wall_for_ages(&self) -> Timestamp {
+        self.cx.env().wall_for_ages()
+    }
+
+    fn random(&self) -> u64 {
+        self.cx.env().random()
+    }
+
+    fn sleep_until(&self, at: Instant) -> Wait<'_, ()> {
+        Box::pin(self.cx.env().sleep_until(at))
+    }
+
+    fn turn(&self) -> Wait<'_, ()> {
+        Box::pin(self.cx.env().turn())
+    }
+
+    fn spawn(&self, is_urgent: bool, task: Wait<'static, ()>) {
+        spawn(&self.cx, if is_urgent { Queue::Request } else { Queue::Background }, task);
+    }
+
+    fn aside(&self, work: Box<dyn FnOnce() + Send>) -> Wait<'_, ()> {
+        Box::pin(self.cx.stores.shared(0).aside(self.cx.env(), Aside::Look, work))
+    }
+
+    fn image(&self) -> Arc<Image> {
+        self.cx.image()
+    }
+
+    fn alter(&self, change: TierChange) -> Wait<'_, Result<(), String>> {
+        Box::pin(alter(&self.cx, change))
+    }
+
+    fn settings(&self) -> Settings {
+        let (dynamic, known) = (self.cx.dynamic(), &mut *self.settings.borrow_mut());
+        known.take_if(|(of, _)| !Rc::ptr_eq(of, &dynamic));
+        let new =
+            || (dynamic.clone(), config::tiering::in_force(&self.cx.options().settings, &dynamic));
+        known.get_or_insert_with(new).1
+    }
+}
+
+/// A stop does not wait for the bucket.
+pub(super) fn spawn<E: NetEnv>(cx: &ShardContext<E>, queue: Queue, task: Wait<'static, ()>) {
+    let stopping = cx.phase.stopping.clone();
+    cx.env().spawn(queue, future::or(async move { _ = stopping.reach(1).await }, task));
+}
+
+/// Has the controller decide a change.
+pub(super) async fn alter<E: NetEnv>(
+    cx: &ShardContext<E>,
+    change: TierChange,
+) -> Result<(), String> {
+    match cx.control(Request::AlterTier(Box::new(change))).await {
+        Some(Reply::AlteredTier(done)) => done.map_err(|refusal| refusal.message),
+        _ => Err("the controller did not decide".into()),
+    }
+}

@@ -1,0 +1,269 @@
+//! The settings of tiered storage. Those of the bucket have the names of Aiven's plug-in for Kafka.
+
+use std::time::Duration;
+
+use security::Secret;
+use tiering::bucket::{Location, S3Settings};
+use tiering::policy::Settings;
+
+use super::dynamic::Dynamic;
+use super::settings::{Apply, Setting, Values, flag, row};
+use super::{Layers, Shown};
+
+/// A broker's bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BucketConfig {
+    /// Its place, and the keys to it.
+    pub location: Location,
+    /// The text that all its keys begin with.
+    pub prefix: String,
+}
+
+/// Whether these [resolved](super::Resolved::shown) settings name a bucket.
+pub(super) fn has_bucket(settings: &[Shown]) -> bool {
+    let names_one = |it: &Shown| [BUCKET.name, ROOT.name].contains(&it.name) && it.value.is_some();
+    ENABLE.flag_in(settings) && settings.iter().any(names_one)
+}
+
+/// The values in force. A dynamic one comes before the resolved `settings`.
+pub fn in_force(settings: &[Shown], dynamic: &Dynamic) -> Settings {
+    let number = |row: &Setting| {
+        let given = dynamic.text(row.name).and_then(|text| text.trim().parse().ok());
+        given.filter(|it| *it > 0).unwrap_or_else(|| row.number_in(settings)) as u64
+    };
+    let millis = |row| Duration::from_millis(number(row).min(1 << 40));
+    let mut all = Settings::default();
+    (all.task_interval, all.upload_interval) = (millis(&TASK_INTERVAL), millis(&UPLOAD_INTERVAL));
+    (all.upload_rate, all.download_rate) = (number(&COPY_RATE), number(&FETCH_RATE));
+    (all.readers, all.writers) = (number(&READERS) as usize, number(&COPIERS) as usize);
+    (all.lookup_timeout, all.fetch_wait) = (millis(&LOOKUP_TIMEOUT), millis(&FETCH_WAIT));
+    all
+}
+
+impl Layers {
+    /// Reads the bucket's settings. The keys leave the table, so that nothing can show them.
+    pub(super) fn finish_bucket(&mut self) -> Option<BucketConfig> {
+        let [key_id, secret] = [KEY_ID.name, SECRET.name].map(|name| {
+            let text =
+                self.given.get_mut(name).map(|given| Secret::from(std::mem::take(&mut given.text)));
+            Secret::from(text.unwrap_or_default().expose_text().trim())
+        });
+        let text = |row: &Setting| self.text(row.name).trim().to_owned();
+        let (is_on, prefix, root) = (flag(&text(&ENABLE)) == Ok(true), text(&PREFIX), text(&ROOT));
+        let mut s3 = S3Settings::default();
+        (s3.endpoint, s3.bucket, s3.region) = (text(&ENDPOINT), text(&BUCKET), text(&REGION));
+        (s3.key_id, s3.secret, s3.is_path_style) =
+            (key_id, secret, flag(&text(&PATH_STYLE)) == Ok(true));
+        s3.trust_store = Some(text(&TRUST_STORE)).filter(|path| !path.is_empty());
+        s3.timeout = Duration::from_millis(text(&TIMEOUT).parse().unwrap_or(0));
+        let location = match (s3.bucket.is_empty(), root.is_empty()) {
+            _ if !is_on => return None,
+            (true, true) => {
+                let (source, name) = (&self.given[ENABLE.name].source, ENABLE.name);
+                let (bucket, root) = (BUCKET.name, ROOT.name);
+                self.warnings.push(format!("{source}: {name} has no effect: there is no tiered storage without {bucket} or {root}"));
+                self.ignored.push(name.into());
+                return None;
+            }
+            (true, false) => Location::Directory(root.into()),
+            (false, true) => self.checked(s3),
+            (false, false) => {
+                self.wrong(ROOT.name, &format!("{} is set, too", BUCKET.name));
+                return None;
+            }
+        };
+        Some(BucketConfig { location, prefix })
+    }
+
+    fn checked(&mut self, s3: S3Settings) -> Location {
+        let needed = [
+            (ENDPOINT, &*s3.endpoint),
+            (KEY_ID, s3.key_id.expose_text()),
+            (SECRET, s3.secret.expose_text()),
+        ];
+        for (row, _) in needed.iter().filter(|(_, text)| text.is_empty()) {
+            self.wrong(BUCKET.name, &format!("it needs {}, which is never searched for", row.name));
+        }
+        if let Some(why) = s3.check().err().filter(|_| !s3.endpoint.is_empty()) {
+            self.wrong(ENDPOINT.name, &why);
+        }
+        Location::S3(s3)
+    }
+}
+
+const fn text(name: &'static str, default: &'static str, sentence: &'static str) -> Setting {
+    row(name, Values::Text, default, "", sentence, Apply::Together)
+}
+
+const fn positive(
+    name: &'static str,
+    max: i64,
+    default: &'static str,
+    unit: &'static str,
+    sentence: &'static str,
+) -> Setting {
+    row(name, Values::Number(1, max), default, unit, sentence, Apply::Checked)
+}
+
+const INT_MAX: i64 = i32::MAX as i64;
+
+pub(super) const ENABLE: Setting = row(
+    "remote.log.storage.system.enable",
+    Values::Flag,
+    "false",
+    "",
+    "Whether topics may have a second tier in a bucket or a directory.",
+    Apply::Checked,
+);
+
+pub(super) const BUCKET: Setting = text(
+    "rsm.config.storage.s3.bucket.name",
+    "",
+    "The S3 bucket for tiered storage; it must exist.",
+);
+
+pub(super) const ENDPOINT: Setting = text(
+    "rsm.config.storage.s3.endpoint.url",
+    "",
+    "The bucket's server, as in https://s3.eu-west-1.amazonaws.com.",
+);
+
+pub(super) const REGION: Setting =
+    text("rsm.config.storage.s3.region", "us-east-1", "The region that requests are signed for.");
+
+pub(super) const PATH_STYLE: Setting = row(
+    "rsm.config.storage.s3.path.style.access.enabled",
+    Values::Flag,
+    "false",
+    "",
+    "Whether the bucket's name goes into the path of a request, as MinIO needs it.",
+    Apply::Checked,
+);
+
+pub(super) const TIMEOUT: Setting = positive(
+    "rsm.config.storage.s3.api.call.attempt.timeout",
+    INT_MAX,
+    "30000",
+    "milliseconds",
+    "The longest time for one request to the bucket.",
+);
+
+pub(super) const KEY_ID: Setting =
+    text("rsm.config.storage.aws.access.key.id", "", "The id of the access key to the bucket.");
+
+pub(super) const SECRET: Setting =
+    text("rsm.config.storage.aws.secret.access.key", "", "The secret of that key.");
+
+pub(super) const TRUST_STORE: Setting = text(
+    "rsm.config.storage.ssl.truststore.location",
+    "",
+    "PEM file with the authorities of the bucket's server; empty: those of the system.",
+);
+
+pub(super) const ROOT: Setting = text(
+    "rsm.config.storage.root",
+    "",
+    "A directory that stands in for the bucket; it must exist, and all brokers must share it.",
+);
+
+pub(super) const PREFIX: Setting = Setting {
+    apply: Apply::Text(|_, text| {
+        let is_plain = |part: &str| {
+            !matches!(part, "" | "." | "..")
+                && part.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.=".contains(&it))
+        };
+        let text = text.trim_matches('/');
+        let is_valid = text.is_empty() || text.len() <= 256 && text.split('/').all(is_plain);
+        is_valid.then_some(()).ok_or(
+            "write up to 256 letters, digits, '-', '_', '.' and '=', with '/' between names".into(),
+        )
+    }),
+    ..text(
+        "rsm.config.key.prefix",
+        "",
+        "The directory in the bucket that holds all objects; it must never change.",
+    )
+};
+
+pub(super) const TASK_INTERVAL: Setting = positive(
+    "remote.log.manager.task.interval.ms",
+    i64::MAX,
+    "30000",
+    "milliseconds",
+    "How often tiered topics apply retention, groups' offsets are saved, and the bucket is tried.",
+);
+
+pub(super) const UPLOAD_INTERVAL: Setting = positive(
+    "remote.log.upload.interval.ms",
+    i64::MAX,
+    "3600000",
+    "milliseconds",
+    "Longest wait of a record for its upload, if its segment does not end before.",
+);
+
+pub(super) const COPY_RATE: Setting = positive(
+    "remote.log.manager.copy.max.bytes.per.second",
+    i64::MAX,
+    "9223372036854775807",
+    "bytes per second",
+    "How fast this broker uploads records.",
+);
+
+pub(super) const FETCH_RATE: Setting = positive(
+    "remote.log.manager.fetch.max.bytes.per.second",
+    i64::MAX,
+    "9223372036854775807",
+    "bytes per second",
+    "How fast this broker downloads records.",
+);
+
+pub(super) const COPIERS: Setting = positive(
+    "remote.log.manager.copier.thread.pool.size",
+    INT_MAX,
+    "10",
+    "threads",
+    "Most uploads, listings and deletions at a time.",
+);
+
+pub(super) const READERS: Setting =
+    positive("remote.log.reader.threads", INT_MAX, "10", "threads", "Most downloads at a time.");
+
+pub(super) const FETCH_WAIT: Setting = positive(
+    "remote.fetch.max.wait.ms",
+    INT_MAX,
+    "500",
+    "milliseconds",
+    "How long an empty Fetch waits for the bucket, even if its own wait is shorter.",
+);
+pub(super) const LOOKUP_TIMEOUT: Setting = positive(
+    "remote.list.offsets.request.timeout.ms",
+    i64::MAX,
+    "30000",
+    "milliseconds",
+    "The longest time for a lookup by timestamp in the bucket.",
+);
+
+#[test]
+fn a_bucket_needs_its_endpoint_and_keys_and_never_shows_them() {
+    let resolve = |more: &str| {
+        let text = format!("{}=true\n{}=b\n{more}", ENABLE.name, BUCKET.name);
+        super::resolve(super::Inputs { file: Some(("f".into(), text)), ..Default::default() })
+    };
+    let problems = resolve("").unwrap_err().to_string();
+    assert!([ENDPOINT, KEY_ID, SECRET].iter().all(|row| problems.contains(row.name)), "{problems}");
+    let keys = format!("{}=the-id\n{}=the-secret\n{}=", KEY_ID.name, SECRET.name, ENDPOINT.name);
+    let resolved = resolve(&format!("{keys}https://s3.example")).unwrap();
+    let all = format!("{resolved:?} {:?}", resolved.described());
+    assert!(!all.contains("the-id") && !all.contains("the-secret"));
+    let Some(Location::S3(s3)) = resolved.bucket().map(|it| &it.location) else {
+        panic!("no bucket")
+    };
+    assert_eq!((s3.secret.expose_text(), has_bucket(&resolved.described())), ("the-secret", true));
+    for wrong in
+        ["s3.example", "ftp://s3.example", "https://a:b@s3.example", "http://127.0.0.1:9000"]
+    {
+        assert!(resolve(&format!("{keys}{wrong}")).is_err(), "{wrong}");
+    }
+    assert!(resolve(&format!("{keys}https://s3.example\n{}=a/../b", PREFIX.name)).is_err());
+}

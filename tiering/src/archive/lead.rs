@@ -1,0 +1,185 @@
+//! A leader's round. Each begins from the entry in the image, so it may end at any step.
+//!
+//! A *full* round comes once in the task interval, and after a change. Between those, a round only uploads.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::cluster::tiers::{Tier, TierMutant};
+use coordinator::controller::TierChange;
+use engine::ids::{LeaderEpoch, Offset};
+use engine::mutants::is_active;
+use engine::time::{Instant, Timestamp};
+
+use super::sweep::Sweeping;
+use super::upload::Staged;
+use super::{Archive, Job};
+use crate::host::Standing;
+
+/// The pause after a failed round. It doubles up to the task interval.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// The state of one leadership.
+pub(super) struct Leading {
+    pub epoch: LeaderEpoch,
+    /// Uploads that no entry covers yet.
+    pub staged: Option<Staged>,
+    pub sweeping: Sweeping,
+}
+
+impl Leading {
+    /// The offsets of its replica, unless the leadership has ended.
+    pub fn standing(&self, job: &Job) -> Result<Standing, String> {
+        let standing = job.replica.standing().filter(|it| it.leads == Some(self.epoch));
+        let standing = standing.ok_or("the leader epoch is over")?;
+        match is_active(TierMutant::UploadsUndecided) {
+            true => Ok(Standing { stable: standing.committed, ..standing }),
+            false => Ok(standing),
+        }
+    }
+}
+
+impl Archive {
+    pub(super) async fn lead(self: Rc<Self>, job: Rc<Job>, epoch: LeaderEpoch, is_full: bool) {
+        let turn = self.leads.take().await;
+        let new = || Box::new(Leading { epoch, staged: None, sweeping: Sweeping::default() });
+        let mut leading = job.leading.take().filter(|it| it.epoch == epoch).unwrap_or_else(new);
+        match Box::pin(self.round(&job, &mut leading, is_full)).await {
+            Ok(has_more) => {
+                job.pause.take();
+                // Other partitions have their turn first.
+                if has_more {
+                    job.lead.due.set(Instant::ZERO);
+                }
+            }
+            Err(_) if leading.standing(&job).is_err() => _ = job.pause.take(),
+            Err(error) => {
+                let failures = job.pause.get().1;
+                if failures == 0 {
+                    tracing::info!(id = %job.id, error, "the tier is not brought up to date yet");
+                }
+                let pause =
+                    (PAUSE * (1 << failures.min(10))).min(self.host.settings().task_interval);
+                job.pause.set((self.host.now().after(pause), failures.saturating_add(1)));
+                job.lead.due.set(Instant::ZERO);
+            }
+        }
+        self.sweep_if_ended(job.id).await;
+        job.leading.set(Some(leading));
+        job.lead.is_running.set(false);
+        drop(turn);
+        if job.lead.due.get() == Instant::ZERO {
+            self.visit(&job, &self.host.settings(), self.host.now());
+        }
+    }
+
+    /// Returns whether more is to be uploaded at once.
+    async fn round(
+        self: &Rc<Self>,
+        job: &Job,
+        leading: &mut Leading,
+        is_full: bool,
+    ) -> Result<bool, String> {
+        let standing = leading.standing(job)?;
+        if let Some(tier) = job.tier() {
+            if standing.wanted_start > tier.start {
+                let (id, leader_epoch, to) = (job.id, leading.epoch, standing.wanted_start);
+                self.host.alter(TierChange::Delete { id, leader_epoch, to }).await?;
+            }
+            self.close_gap(job, leading).await?;
+        }
+        if is_full && let Some(tier) = job.tier() {
+            let start = self.retained_start(job, &tier, &leading.standing(job)?).await?;
+            if start > tier.start || tier.objects > 0 && start >= tier.oldest.0 {
+                self.commit(job, leading, start).await?;
+            }
+        }
+        // A failed upload must not keep a deletion from its seal.
+        let uploaded = self.upload(job, leading, is_full).await;
+        self.seal(job, leading).await?;
+        if is_full {
+            self.sweep(job.id, &mut leading.sweeping).await.map_err(|fault| fault.message)?;
+        }
+        uploaded
+    }
+
+    /// Lets the tier end where the local log starts, if the records between them are lost. Followers wait for that.
+    async fn close_gap(&self, job: &Job, leading: &mut Leading) -> Result<(), String> {
+        let start = leading.standing(job)?.start;
+        if job.tier().is_none_or(|tier| start <= tier.frontier()) {
+            return Ok(());
+        }
+        if leading.staged.is_some() {
+            self.commit(job, leading, Offset::ZERO).await?;
+        }
+        let Some(before) = job.tier().filter(|tier| start > tier.frontier()) else { return Ok(()) };
+        let mut tier = Tier::clone(&before);
+        if !tier.has_records() {
+            tier.start = start;
+        }
+        (tier.end, tier.since, tier.producers, tier.committed) =
+            (start, start, String::new(), Vec::new());
+        self.record(job, leading.epoch, Some(&before), tier).await
+    }
+
+    /// The entry of a partition, which is made before its first upload.
+    pub(super) async fn entry(&self, job: &Job, leading: &Leading) -> Result<Arc<Tier>, String> {
+        if job.tier().is_none() {
+            let (mut tier, start) = (Tier::default(), leading.standing(job)?.start);
+            (tier.start, tier.end, tier.since, tier.newest_ms) = (start, start, start, -1);
+            self.record(job, leading.epoch, None, tier).await?;
+        }
+        job.tier().ok_or_else(|| "the topic has no tier any more".into())
+    }
+
+    /// The log start that `retention.ms` and `retention.bytes` ask for.
+    async fn retained_start(
+        &self,
+        job: &Job,
+        tier: &Tier,
+        standing: &Standing,
+    ) -> Result<Offset, String> {
+        let (total, now) = (job.policy.get().total, self.host.wall_for_ages());
+        let counted_from =
+            if is_active(TierMutant::CountsTwice) { standing.start } else { tier.frontier() };
+        let local = if total.bytes.is_some() { job.locate(counted_from).await? } else { 0 };
+        let (mut start, mut newer) = (tier.start, tier.bytes as u64 + local);
+        if tier.has_records() {
+            let (end, bytes, ms) = tier.oldest;
+            if end > start
+                && !total.takes(Some(Timestamp(ms)), newer.saturating_sub(bytes as u64), now)
+            {
+                return Ok(start);
+            }
+            let mut objects = self.objects(job.id, tier, Offset::new(end.value() - 1)).await?;
+            while let Some(object) = objects.next().await? {
+                newer = newer.saturating_sub(object.batch_bytes());
+                if object.end() > start
+                    && !total.takes(Some(Timestamp(object.retained_ms())), newer, now)
+                {
+                    return Ok(start);
+                }
+                start = start.max(object.end());
+            }
+        }
+        // Records that were never uploaded expire, too.
+        let segments = job.replica.outline(tier.frontier());
+        let mut newer: u64 = segments.iter().map(|it| it.bytes).sum();
+        for segment in
+            segments.iter().take_while(|it| it.bytes > 0 && it.offsets.end <= standing.committed)
+        {
+            newer -= segment.bytes;
+            let time = if total.ms.is_some() {
+                job.replica.segment_time(segment.offsets.start).await?
+            } else {
+                None
+            };
+            if !total.takes(time, newer, now) {
+                break;
+            }
+            start = start.max(segment.offsets.end);
+        }
+        Ok(start)
+    }
+}
