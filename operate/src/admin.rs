@@ -28,6 +28,7 @@ mod replicas;
 mod share_groups;
 mod share_member;
 mod target;
+mod tiers;
 mod topics;
 
 pub use cluster::{Broker, Cluster, Feature, Quorum, Voter};
@@ -50,6 +51,7 @@ pub use replicas::{Election, LogDir, Reassignment, Replica};
 pub use share_groups::{Blocker, SHARE, Window, Windows};
 pub use share_member::{Delivery, ShareMember};
 pub use target::{Target, read_settings};
+pub use tiers::{BucketFault, Restore, RestoredPartition, StoredTopic, TierBytes};
 pub use topics::{Partition, Topic, TopicPartition};
 
 /// Most attempts for each thing of a call about many.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use net::config::BrokerConfig;
 use serde::Serialize;
 
+pub mod bucket;
 mod disks;
 mod flush;
 mod machine;

@@ -11,6 +11,7 @@
 //! | [`http`], [`metrics`], [`console`](mod@console), [`lag`] | the admin listener and its pages |
 //! | [`balance`] | a pure planner, and the executor of its plans |
 //! | [`link`] | the threads that copy topics' settings, offsets and ACLs from another cluster, and promote mirrors |
+//! | `saved_offsets` | the thread that keeps the groups' offsets of tiered topics in the bucket |
 //! | [`inspect`] | a reader of a stopped broker's files |
 //! | [`check`] | the examination of a machine and its settings |
 //!
@@ -28,5 +29,6 @@ pub mod link;
 pub mod markdown;
 pub mod metrics;
 pub mod node;
+mod saved_offsets;
 pub mod systemd;
 pub mod units;

@@ -80,7 +80,8 @@ fn now() -> engine::time::Instant {
     engine::time::Instant::ZERO.after(ORIGIN.elapsed())
 }
 
-fn is_first(node: &Node, image: &Image) -> bool {
+/// Whether this is the live broker with the lowest id.
+pub(crate) fn is_first(node: &Node, image: &Image) -> bool {
     let live = image.brokers().filter(|broker| !broker.fenced && broker.stopping.is_none());
     live.map(|broker| broker.id).min() == Some(node.config.node_id)
 }

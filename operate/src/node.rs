@@ -33,6 +33,7 @@ impl Supervisor for Operated {
     fn ready(&self, node: &Arc<Node>) {
         crate::balance::continuous::start(node);
         crate::link::start(node);
+        crate::saved_offsets::start(node);
         crate::systemd::ready(&node.config);
     }
 

@@ -167,7 +167,7 @@ impl Admin {
         Ok(each)
     }
 
-    pub(super) fn consumer_offsets(&mut self, names: &[String]) -> Result<Each<String, Offsets>> {
+    pub(crate) fn consumer_offsets(&mut self, names: &[String]) -> Result<Each<String, Offsets>> {
         let mut room = self.offsets_bytes_max;
         self.scatter(names.to_vec(), Admin::coordinators_of, |admin, to, share| {
             let mut each = Each::new();

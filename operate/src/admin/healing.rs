@@ -1,9 +1,11 @@
 //! The troubles that brokers heal by themselves, and their scrubs. Only Ringbolt tells of them.
 
+use std::collections::BTreeMap;
+
 use net::wire::health::{DescribeHealthRequest, HealthOfDir, StartScrubRequest};
 use serde::Serialize;
 
-use super::{Admin, Cluster, Each, Result, To, TopicPartition, check};
+use super::{Admin, BucketFault, Cluster, Each, Result, TierBytes, To, TopicPartition, check};
 
 /// The troubles of one broker. Its counts begin at its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -29,6 +31,10 @@ pub struct Healing {
     pub offline: u64,
     /// Its number of shards.
     pub shards: u64,
+    /// The faults of its bucket, and the bad objects that it has met.
+    pub bucket_faults: Vec<BucketFault>,
+    /// The tiered partitions that it leads, by topic.
+    pub tiers: BTreeMap<String, TierBytes>,
 }
 
 /// How one log directory writes, and its scrub.
@@ -68,7 +74,7 @@ pub struct Damaged {
     pub why: String,
 }
 
-fn count(number: i64) -> u64 {
+pub(super) fn count(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }
 
@@ -126,6 +132,12 @@ impl Admin {
                 failed_dirs: count(response.failed_dirs.into()),
                 offline: count(response.offline),
                 shards: count(response.shards.into()),
+                bucket_faults: response.bucket_faults.iter().map(BucketFault::of).collect(),
+                tiers: response
+                    .tiers
+                    .iter()
+                    .map(|it| (it.topic.to_string(), TierBytes::of(&it)))
+                    .collect(),
             })
         })
     }

@@ -67,7 +67,8 @@ pub struct Finding {
     /// `no-controller`, `voter-silent`, `broker-down`, `dir-offline`, `dir-full`, `dir-nearly-full`,
     /// `offline`, `under-min-isr`, `under-replicated`, `skew`, `voters-missing`, `voters-even`,
     /// `too-few-replicas`, `limit-reached`, `dir-stalled`, `dir-slow`, `dir-recovering`, `broker-cut-off`,
-    /// `broker-unreached`, `awaiting-logs`, `shards-unequal` or `replica-damaged`.
+    /// `broker-unreached`, `awaiting-logs`, `shards-unequal`, `replica-damaged`, `bucket-denied`,
+    /// `bucket-missing`, `bucket-throttled`, `bucket-unreachable`, `bucket-refusing`, `object-missing` or `object-damaged`.
     pub kind: &'static str,
     /// The incident in `ringbolt help incidents`.
     pub incident: &'static str,

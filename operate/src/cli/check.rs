@@ -9,7 +9,7 @@ use net::config::ConfigError;
 use super::output::{self, Format};
 use super::settings::{Flags, INSTALLED};
 use super::{Exit, Outcome};
-use crate::check::{Finding, Level, Machine, Probes, Section, examine, security, settings};
+use crate::check::{Finding, Level, Machine, Probes, Section, bucket, examine, security, settings};
 
 #[derive(clap::Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -54,11 +54,10 @@ fn machine(line: &Line) -> Outcome<(String, usize)> {
     let (review, problems, mut sections) = match resolved {
         Ok(resolved) => {
             let probes = output::progress("Timing flushes", |_| Probes::take(&resolved.config));
-            (
-                resolved.review,
-                Vec::new(),
-                examine(&machine, &resolved.config, &probes, is_installed),
-            )
+            let mut sections = examine(&machine, &resolved.config, &probes, is_installed);
+            let tried = |config| output::progress("Trying the bucket", |_| bucket::examine(config));
+            sections.extend(resolved.bucket().map(tried));
+            (resolved.review, Vec::new(), sections)
         }
         // Without valid settings it is unknown which drives and addresses to examine.
         Err(error) => {

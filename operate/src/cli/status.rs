@@ -1,13 +1,14 @@
 //! `ringbolt cluster status`: brokers, disks, the quorum, and where it hurts.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde_json::json;
 
 use super::output::{list, or_dash, progress, table};
 use super::{Connection, Exit, Outcome};
-use crate::admin::{Error, Finding, Severity, health_with, slower_than};
-use crate::units::{bytes, count, plural};
+use crate::admin::{Error, Finding, Severity, TierBytes, health_with, slower_than};
+use crate::units::{bytes, count, duration, plural};
 
 /// Most findings in the output for people.
 const FINDINGS_MAX: usize = 20;
@@ -111,6 +112,8 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
     for id in cluster.brokers.iter().map(|it| it.id).filter(|id| snapshot.is_drained(*id)) {
         head += &format!("\nBroker {id} is drained, until `ringbolt cluster drain {id} --undo`.");
     }
+    let tiers = TierBytes::sum(&healing, None);
+    head.extend(tiers.map(|it| format!("\n{}", self::tiers(it))));
     let is_up = |id: &i32| snapshot.dirs.get(id).is_some_and(Result::is_ok);
     let untold =
         Vec::from_iter(healing.iter().filter(|(id, it)| it.is_err() && is_up(id)).map(|it| it.0));
@@ -138,11 +141,28 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
     let value = json!({
         "id": cluster.id, "topics": topics, "partitions": partitions, "brokers": brokers,
         "quorum": snapshot.quorum, "reassignments": snapshot.reassignments, "findings": found,
+        "tiers": tiers,
     });
     connection.show(&value, text.join("\n\n"))?;
     let is_critical = found.iter().any(|it| it.severity == Severity::Critical);
     let is_behind = found.iter().any(|it| FAILING_WARNINGS.contains(&it.kind));
     if check && (is_critical || is_behind) { Err(Exit(1).into()) } else { Ok(()) }
+}
+
+/// The bytes of one copy by tier, for people.
+pub(super) fn tiers(it: TierBytes) -> String {
+    let waiting = match it.waiting_bytes {
+        0 => "nothing waits for upload".into(),
+        some => {
+            let age = duration(Duration::from_millis(it.waited_ms));
+            format!("{} wait for upload, the oldest for {age}", bytes(some))
+        }
+    };
+    format!(
+        "Tiered storage: {} local, {} remote; {waiting}.",
+        bytes(it.local_bytes),
+        bytes(it.remote_bytes)
+    )
 }
 
 /// The findings for people, with the way to the runbook.

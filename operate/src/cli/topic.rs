@@ -1,4 +1,4 @@
-//! `ringbolt topic`: creates, grows, trims and deletes topics.
+//! `ringbolt topic`: creates, grows, trims, restores and deletes topics.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +11,7 @@ use crate::admin::{self, Admin, NewTopic, OffsetSpec, Topic, TopicPartition, all
 use crate::units::{self, count, plural};
 
 mod alter;
+mod restore;
 mod show;
 
 #[derive(clap::Args, Debug)]
@@ -52,6 +53,8 @@ enum Verb {
     Alter(alter::Alter),
     /// Delete the oldest records of a topic.
     Trim(Trim),
+    /// Create tiered topics from the bucket, with their settings and the saved offsets of their groups.
+    Restore(restore::Line),
     /// Delete topics with all their records.
     Delete {
         /// The topics
@@ -117,6 +120,7 @@ impl Line {
             }
             Verb::Alter(alter) => alter.run(connection, admin),
             Verb::Trim(trim) => trim.run(connection, admin),
+            Verb::Restore(line) => line.run(connection, admin),
             Verb::Delete { topics, confirm } => {
                 topics.iter().try_for_each(|name| find(admin, name).map(drop))?;
                 confirm.ask(format!("Delete {} with all records?", list(&topics)))?;

@@ -1,12 +1,13 @@
 //! The first page: the findings, the cluster in figures, and this broker's traffic.
 
 use std::sync::PoisonError;
+use std::time::Duration;
 
 use maud::{Markup, html};
 
 use super::view::{Page, count, known, note, tile, url};
 use super::{Visit, brokers, groups, runbook};
-use crate::admin::{Finding, LogDir, Result, Severity, health_with};
+use crate::admin::{Finding, LogDir, Result, Severity, TierBytes, health_with};
 use crate::units;
 
 /// Most topics with one kind of finding that get a line each.
@@ -14,7 +15,8 @@ const TOPICS_MAX: usize = 2;
 
 pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     let (snapshot, console) = (visit.admin.snapshot(None)?, visit.console);
-    let found = health_with(&snapshot, &visit.admin.healing(&snapshot.cluster));
+    let healing = visit.admin.healing(&snapshot.cluster);
+    let found = health_with(&snapshot, &healing);
     let (all, is_down) = (snapshot.cluster.brokers.len(), |it: &&Finding| it.kind == "broker-down");
     let up = all.saturating_sub(found.iter().filter(is_down).count());
     let hurt = |kind| {
@@ -58,6 +60,7 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
                 (tile("Offline", tone(hurt("offline") > 0, "bad"), count(hurt("offline"))))
                 (tile("Stored", "", known(stored.map(units::bytes))))
             }
+            (tiers(TierBytes::sum(&healing, None)))
             .columns.halves {
                 section { h2 { "Brokers" small { a href="/brokers" { "Disks and quorum" } } } (brokers::summary(&snapshot)) }
                 section { h2 { "Groups with most lag" small { a href="/groups" { "All groups" } } } (groups::summary(visit)) }
@@ -68,6 +71,19 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     Ok(Page {
         title: found.first().map_or("Overview".into(), |it| format!("⚠ {}", it.text)), body
     })
+}
+
+/// The bytes of one copy by tier; nothing without tiered partitions.
+pub fn tiers(all: Option<TierBytes>) -> Markup {
+    html! { @if let Some(it) = all {
+        @let waited = (it.waiting_bytes > 0).then(|| Duration::from_millis(it.waited_ms));
+        dl.tiles {
+            (tile("Local tier", "", units::bytes(it.local_bytes)))
+            (tile("In the bucket", "", units::bytes(it.remote_bytes)))
+            (tile("Waiting for upload", "", units::bytes(it.waiting_bytes)))
+            (tile("Oldest wait", "", known(waited.map(units::duration))))
+        }
+    } }
 }
 
 /// The colour of a finding.

@@ -3,11 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use coordinator::cluster::tiers::is_tiered;
 use maud::html;
 
 use super::view::{self, Page, count, known, link, table, tile};
 use super::{Visit, charts, consumers, overview};
-use crate::admin::{Each, OffsetSpec, Result, Topic, TopicPartition, health};
+use crate::admin::{Each, OffsetSpec, Result, TierBytes, Topic, TopicPartition, health};
 use crate::units;
 
 pub(super) fn list(visit: &mut Visit<'_>) -> Result<Page> {
@@ -80,6 +81,9 @@ pub(super) fn partitions(visit: &mut Visit<'_>) -> Result<Page> {
         known(of.get(id).and_then(|it| it.clone().ok()).map(count))
     };
     let largest = sizes.values().copied().max();
+    let is_tiered =
+        visit.console.node.metrics.image().topic(name).is_some_and(|it| is_tiered(&it.overrides));
+    let tiers = is_tiered.then(|| visit.admin.healing(&snapshot.cluster));
     let content = html! {
         #live {
             .notes { (overview::findings(&found)) }
@@ -88,6 +92,7 @@ pub(super) fn partitions(visit: &mut Visit<'_>) -> Result<Page> {
                 (tile("Replicas", "", replication(&topic)))
                 (tile("One copy", "", known(largest.map(|_| units::bytes(sizes.values().sum())))))
             }
+            (overview::tiers(tiers.and_then(|all| TierBytes::sum(&all, Some(name)))))
             (consumers::traffic(visit, &topic))
             section {
                 h2 { "Partitions" (view::order(request, "number", "size")) }

@@ -15,6 +15,8 @@ use net::metrics::survey::Survey;
 use net::metrics::{Metrics, Stage};
 use net::process::Node;
 use net::process::shards::EventLoop;
+use tiering::bucket::Fault;
+use tiering::remote::{Figures, Remote};
 
 use super::system::{self, Process};
 use super::text::escape;
@@ -67,6 +69,26 @@ pub struct Dir {
     /// Usable and total bytes.
     pub space: Option<(u64, u64)>,
     pub health: DirHealth,
+}
+
+/// A broker's bucket, and the tiered partitions that it leads.
+pub struct Bucket {
+    pub remote: Arc<Remote>,
+    pub figures: Figures,
+    pub faults: Vec<Fault>,
+}
+
+impl Bucket {
+    fn of(node: &Node) -> Option<Bucket> {
+        let (remote, mut figures) = (node.remote.clone(), Figures::default());
+        remote.figures().into_values().for_each(|it| figures.add(it));
+        let faults = remote.faults(node.now());
+        (remote.bucket().is_some() || !faults.is_empty()).then_some(Bucket {
+            remote,
+            figures,
+            faults,
+        })
+    }
 }
 
 /// The cluster in a broker's metadata.
@@ -143,6 +165,8 @@ pub struct Snapshot {
     pub devices: [u64; 3],
     pub held_bytes_max: usize,
     pub process: Process,
+    /// `None` without a bucket or a fault.
+    pub bucket: Option<Bucket>,
 }
 
 impl Snapshot {
@@ -196,6 +220,7 @@ impl Snapshot {
                 .map(|it| it.load(Relaxed)),
             held_bytes_max: node.config.shard_queued_bytes_max,
             process: Process::read(),
+            bucket: Bucket::of(node),
         }
     }
 

@@ -9,6 +9,7 @@ mod kafka;
 mod links;
 mod machine;
 mod share_groups;
+mod tiers;
 
 pub use kafka::KAFKA;
 
@@ -22,6 +23,7 @@ pub const SECTIONS: &[(&str, &[Metric])] = &[
     ("Cluster and quorum", cluster::QUORUM),
     ("Links", links::LINKS),
     ("Storage", machine::STORAGE),
+    ("Tiered storage", tiers::TIERS),
     ("Healing", healing::HEALING),
     ("Shards and process", machine::PROCESS),
 ];

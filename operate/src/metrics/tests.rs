@@ -79,6 +79,11 @@ fn the_largest_page_fits_in_a_mebibyte() {
             devices: [BIG; 3],
             held_bytes_max: 1 << 30,
             process: super::system::Process::read(),
+            bucket: Some(super::snapshot::Bucket {
+                remote: tiering::remote::Remote::new(None, tiering::keys::Keys::new("", "")).into(),
+                figures: Default::default(),
+                faults: Vec::new(),
+            }),
         };
         let bytes = page(&snapshot, Format::Prometheus, true).len();
         println!("{bytes} bytes");

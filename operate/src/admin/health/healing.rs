@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Finding, Severity};
-use crate::admin::{Damaged, DirProgress, Each, Healing};
+use crate::admin::{BucketFault, Damaged, DirProgress, Each, Healing};
 use crate::units::{duration, plural};
 
 /// Longest probe of a disk that is never called slow, in microseconds.
@@ -20,11 +20,10 @@ pub(super) fn findings(all: &Each<i32, Healing>) -> Vec<Finding> {
     for (&id, healing) in all.iter().filter_map(|(id, it)| Some((id, it.as_ref().ok()?))) {
         let of_dirs = healing.dirs.iter().filter_map(|dir| of_dir(all, dir));
         let of_topics = healing.damaged.chunk_by(|a, b| a.id.topic == b.id.topic).map(of_damage);
-        found.extend(of_dirs.chain(of_broker(healing)).chain(of_topics).map(|it| Finding {
-            text: format!("Broker {id}: {}.", it.text),
-            broker: Some(id),
-            ..it
-        }));
+        let of_bucket = healing.bucket_faults.chunk_by(|a, b| a.cause == b.cause).map(of_bucket);
+        found.extend(of_dirs.chain(of_broker(healing)).chain(of_topics).chain(of_bucket).map(
+            |it| Finding { text: format!("Broker {id}: {}.", it.text), broker: Some(id), ..it },
+        ));
     }
     found.extend(of_shards(all));
     found
@@ -96,6 +95,26 @@ fn of_broker(healing: &Healing) -> Vec<Finding> {
     found
 }
 
+/// `faults` have one cause.
+fn of_bucket(faults: &[BucketFault]) -> Finding {
+    let (severity, kind) = match &*faults[0].cause {
+        "denied" => (Severity::Critical, "bucket-denied"),
+        "no-bucket" => (Severity::Critical, "bucket-missing"),
+        "throttled" => (Severity::Warning, "bucket-throttled"),
+        "unreachable" => (Severity::Critical, "bucket-unreachable"),
+        "missing" => (Severity::Critical, "object-missing"),
+        "damaged" => (Severity::Critical, "object-damaged"),
+        _ => (Severity::Critical, "bucket-refusing"),
+    };
+    let more = match faults.len() - 1 {
+        0 => String::new(),
+        more => format!(" (and {more} more)"),
+    };
+    let subject = if kind.starts_with("bucket-") { "its bucket fails: " } else { "" };
+    let text = format!("{subject}{}{more}", faults[0].message.trim_end_matches('.'));
+    Finding::new(severity, kind, "failing-bucket", text)
+}
+
 /// `damaged` has some partitions of one topic.
 fn of_damage(damaged: &[Damaged]) -> Finding {
     let Damaged { id, why } = &damaged[0];
@@ -150,6 +169,12 @@ mod tests {
         assert_eq!(kinds(&[1], |it| it.resigned = 1), "broker-cut-off@1");
         assert_eq!(kinds(&[1], |it| it.awaiting_logs = 1), "awaiting-logs@1");
         assert_eq!(kinds(&[1, 1], |it| it.shards = 2), "shards-unequal@0");
+        let faults = ["denied", "throttled", "damaged", "damaged", "of a later release"]
+            .map(|cause| BucketFault { cause: cause.into(), message: String::new() });
+        assert_eq!(
+            kinds(&[1], |it| it.bucket_faults = faults.into()),
+            "bucket-denied@1 bucket-throttled@1 object-damaged@1 bucket-refusing@1"
+        );
         let damaged = [("a", 0), ("a", 1), ("b", 0)].map(|(topic, partition)| Damaged {
             id: TopicPartition::new(topic, partition),
             why: String::new(),

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::admin::{Admin, OffsetSpec, Resource, Topic, health, health_with};
+use crate::admin::{Admin, OffsetSpec, Resource, TierBytes, Topic, health, health_with};
 use crate::cli::output::{list, or_dash, progress, table};
 use crate::cli::{Connection, Outcome, config, status};
 use crate::units::{bytes, count, plural};
@@ -60,7 +60,9 @@ pub(super) fn one(connection: &Connection, admin: &mut Admin, name: &str) -> Out
     let mut configs = admin.configs(&Resource::Topic(name.into())).unwrap_or_default();
     configs.retain(|it| it.source == "topic" || VITAL.contains(&it.name.as_str()));
     let (topic, sizes) = (&snapshot.topics[0], snapshot.sizes());
-    let mut found = health_with(&snapshot, &admin.healing(&snapshot.cluster));
+    let healing = admin.healing(&snapshot.cluster);
+    let (mut found, tiers) =
+        (health_with(&snapshot, &healing), TierBytes::sum(&healing, Some(name)));
     found.retain(|it| {
         it.broker.is_none_or(|id| topic.partitions.iter().any(|it| it.replicas.contains(&id)))
     });
@@ -109,11 +111,12 @@ pub(super) fn one(connection: &Connection, admin: &mut Admin, name: &str) -> Out
             rows,
         ),
     ];
+    text.extend(tiers.map(status::tiers));
     text.extend((!configs.is_empty()).then(|| config::show(&configs)));
     text.push(status::findings(&found));
     let value = json!({
         "name": name, "id": topic.id, "bytes": size, "partitions": values, "configs": configs,
-        "findings": found,
+        "findings": found, "tiers": tiers,
     });
     connection.show(&value, text.join("\n\n"))
 }

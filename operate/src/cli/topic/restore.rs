@@ -1,0 +1,167 @@
+//! `ringbolt topic restore`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::admin::{self, Admin, Restore, StoredTopic, TopicPartition};
+use crate::cli::output::{DRY_RUN, list, or_dash, progress, table};
+use crate::cli::{Connection, Exit, Outcome};
+use crate::units::{bytes, plural, time};
+
+/// How long a broker may take to read the seals of one topic, and to copy its manifests.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+#[derive(clap::Args, Debug)]
+#[command(group = clap::ArgGroup::new("which").required(true))]
+pub(super) struct Line {
+    /// The topics
+    #[arg(group = "which")]
+    topics: Vec<String>,
+    /// Restore each topic that the bucket has
+    #[arg(long, group = "which")]
+    all: bool,
+    /// The id of the old cluster, if the bucket has topics of several
+    #[arg(long, value_name = "CLUSTER", allow_hyphen_values = true)]
+    from: Option<String>,
+    /// How many replicas [default: as before, or the number of brokers if that is lower]
+    #[arg(short, long, alias = "replicas", value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// Only commit the groups' saved offsets, to topics that are restored already
+    #[arg(long)]
+    groups_only: bool,
+    /// Show what the bucket has, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// The topics to restore by name, and a sentence about each that cannot be.
+type Choice = (BTreeMap<String, StoredTopic>, Vec<String>);
+
+impl Line {
+    pub(super) fn run(&self, connection: &Connection, admin: &Admin) -> Outcome {
+        let admin = &mut Admin::short_lived(admin.target().clone(), PATIENCE);
+        let (chosen, mut problems) =
+            self.choose(progress("Listing the bucket", |_| admin.stored_topics())?)?;
+        let (mut values, mut texts) = (Vec::new(), Vec::new());
+        progress("Restoring", |bar| {
+            bar.set_length(chosen.len() as u64);
+            for (name, stored) in &chosen {
+                bar.set_message(format!("Restoring {name}"));
+                match self.restore(admin, name, stored, &mut problems) {
+                    Ok(done) => {
+                        texts.push(self.describe(name, stored, &done));
+                        values.push(
+                            json!({ "name": name, "cluster": stored.cluster, "extent": done }),
+                        );
+                    }
+                    Err(error) => problems.push(format!("{name} is not restored: {error}")),
+                }
+                bar.inc(1);
+            }
+        });
+        texts.extend((!problems.is_empty()).then(|| problems.join("\n")));
+        texts.extend(self.dry_run.then(|| DRY_RUN.into()));
+        connection.show(&json!({ "topics": values, "problems": problems }), texts.join("\n\n"))?;
+        if problems.is_empty() { Ok(()) } else { Err(Exit(1).into()) }
+    }
+
+    fn choose(&self, mut stored: Vec<StoredTopic>) -> Result<Choice, String> {
+        let clusters =
+            |all: &[StoredTopic]| BTreeSet::from_iter(all.iter().map(|it| it.cluster.clone()));
+        let known = clusters(&stored);
+        if known.is_empty() {
+            return Err("the bucket has no topic to restore\n  Compare rsm.config.key.prefix with the old cluster's.".into());
+        }
+        if let Some(from) = self.from.as_ref().filter(|from| !known.contains(*from)) {
+            return Err(format!(
+                "the bucket has no topic of the cluster {from}, only of {}",
+                list(known)
+            ));
+        }
+        stored.retain(|it| self.from.as_ref().is_none_or(|from| *from == it.cluster));
+        let names = BTreeSet::from_iter(stored.iter().filter_map(|it| it.name.clone().ok()));
+        let unreadable = stored.iter().filter_map(|it| it.name.as_ref().err());
+        let unreadable =
+            Vec::from_iter(unreadable.map(|why| format!("A topic cannot be restored: {why}")));
+        if let Some(name) = self.topics.iter().find(|name| !names.contains(*name)) {
+            let lines = [format!("the bucket has no topic {name}, only: {}", list(names))];
+            return Err(Vec::from_iter(lines.into_iter().chain(unreadable)).join("\n  "));
+        }
+        stored
+            .retain(|it| it.name.as_ref().is_ok_and(|name| self.all || self.topics.contains(name)));
+        if clusters(&stored).len() > 1 {
+            return Err(format!(
+                "the bucket has such topics of several clusters: give --from with one of {}",
+                list(clusters(&stored))
+            ));
+        }
+        // Of two with one name, the older was deleted.
+        stored.sort_by_key(|it| it.sealed_ms);
+        let by_name = stored.into_iter().filter_map(|it| Some((it.name.clone().ok()?, it)));
+        Ok((by_name.collect(), if self.all { unreadable } else { Vec::new() }))
+    }
+
+    fn restore(
+        &self,
+        admin: &mut Admin,
+        name: &str,
+        stored: &StoredTopic,
+        problems: &mut Vec<String>,
+    ) -> admin::Result<Restore> {
+        let mut done = admin.restore_topic(
+            stored,
+            self.replication_factor,
+            self.dry_run || self.groups_only,
+        )?;
+        for (index, _) in done.partitions.iter().enumerate().filter(|(_, it)| !it.is_sealed) {
+            problems.push(format!(
+                "The bucket has nothing of {name}-{index}: that partition is empty."
+            ));
+        }
+        if self.dry_run {
+            return Ok(done);
+        }
+        if self.groups_only {
+            admin.topic(name)?;
+        } else if let Err(error) = admin.await_leaders(name, done.partitions.len()) {
+            problems.push(format!("{name} is created, but does not serve yet: {error}"));
+        }
+        done.groups.retain(|group, offsets| {
+            let offsets = Vec::from_iter(offsets.iter().map(|(at, offset)| (TopicPartition::new(name, *at), *offset)));
+            let failure = admin.commit(group, &offsets).err().map(|error| {
+                format!("The group {group} has not got its offsets of {name}: {error}\n  Stop its members, and repeat this with --groups-only.")
+            });
+            failure.map(|it| problems.push(it)).is_none()
+        });
+        Ok(done)
+    }
+
+    fn describe(&self, name: &str, stored: &StoredTopic, done: &Restore) -> String {
+        let groups = match done.saved_ms.filter(|_| !done.groups.is_empty()) {
+            Some(at) => format!("Offsets as of {}: {}.", time(at), list(done.groups.keys())),
+            None => "No group's offsets.".into(),
+        };
+        if self.groups_only {
+            return format!("Topic {name}. {groups}");
+        }
+        let rows = done.partitions.iter().enumerate().map(|(index, it)| {
+            [
+                index.to_string(),
+                it.start.to_string(),
+                it.end.to_string(),
+                bytes(it.bytes),
+                or_dash(it.newest_ms.map(time)),
+            ]
+        });
+        format!(
+            "{} {name} of the cluster {}: {}, {}.\n{}\n{groups}",
+            if self.dry_run { "The bucket has" } else { "Restored" },
+            stored.cluster,
+            plural(done.partitions.len(), "partition"),
+            plural(done.replication_factor, "replica"),
+            table([">PARTITION", ">START", ">END", ">SIZE", "NEWEST-RECORD"], rows),
+        )
+    }
+}
