@@ -259,7 +259,8 @@ impl Ask for FetchAsk {
     }
 }
 
-fn request<'a>(topic: &'a Topic, partition: i32, at: i64, size: i32) -> FetchRequest<'a> {
+/// A Fetch of one partition.
+pub fn request<'a>(topic: &'a Topic, partition: i32, at: i64, size: i32) -> FetchRequest<'a> {
     let partition = RequestPartition {
         partition,
         fetch_offset: at,
@@ -277,7 +278,7 @@ fn request<'a>(topic: &'a Topic, partition: i32, at: i64, size: i32) -> FetchReq
 }
 
 /// The records of the one partition that was asked for.
-fn fetched<'r>(response: &FetchResponse<'r>) -> Result<&'r [u8], PerfError> {
+pub fn fetched<'r>(response: &FetchResponse<'r>) -> Result<&'r [u8], PerfError> {
     accepted("fetching", response.error_code)?;
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
     let partition = partition

@@ -53,6 +53,7 @@ mod start;
 mod summary;
 mod tables;
 mod template;
+mod tiers;
 mod topic;
 mod transactions;
 mod units;
@@ -115,6 +116,8 @@ enum Command {
     Start(start::Args),
     /// A link beside MirrorMaker 2: catching up with Apache Kafka, a promotion, and memory
     Link(link::Args),
+    /// Tiered storage beside plain PUTs and GETs on MinIO: uploads, reads, CPU time, a replaced broker, and memory
+    Tiers(tiers::Args),
     /// The time of one ACL check among many rules
     Acls(acls::Args),
     /// Check client histories for lost, duplicated, reordered or changed records
@@ -146,6 +149,7 @@ fn main() -> ExitCode {
         Command::Cluster(args) => cluster::run(&args),
         Command::Healing(args) => healing::run(&args),
         Command::Start(args) => start::run(&args),
+        Command::Tiers(args) => tiers::run(&args),
         Command::Link(args) => link::run(&args),
         Command::Acls(args) => acls::run(&args),
         Command::History(args) => history::run(&args),
