@@ -174,26 +174,30 @@ impl Line {
 }
 
 impl ClusterClient {
-    /// Takes steps with the leader of a topic until `calm` is raised.
+    /// Takes steps with the leader of a topic until `calm` is raised, and again while `encore` is 1.
     async fn steps(
         &self,
         topic: &str,
-        calm: &Watch,
+        [calm, encore]: &[Watch; 2],
         mut step: impl AsyncFnMut(&Line) -> Come,
     ) -> Kept {
-        let rounds = async || {
-            let line = self.to_leader(topic).await?;
-            for _ in (0..20).take_while(|_| calm.value() == 0) {
-                step(&line).await?;
-                self.client.sleep(Duration::from_millis(self.client.random.below(60))).await;
-            }
-            if calm.value() == 0 { gone("it asks for the leader again") } else { Ok(()) }
-        };
-        self.insist(rounds).await
+        for (watch, value) in [(calm, 0), (encore, 1)] {
+            _ = watch.reach(value).await;
+            let rounds = async || {
+                let line = self.to_leader(topic).await?;
+                for _ in (0..20).take_while(|_| watch.value() == value) {
+                    step(&line).await?;
+                    self.client.sleep(Duration::from_millis(self.client.random.below(60))).await;
+                }
+                if watch.value() == value { gone("it asks for the leader again") } else { Ok(()) }
+            };
+            self.insist(rounds).await?;
+        }
+        Ok(())
     }
 
     /// The client of [`KEPT`].
-    pub async fn keep(&self, calm: &Watch) -> Kept {
+    pub async fn keep(&self, phases: &[Watch; 2]) -> Kept {
         let identify = async || {
             let answer = self.any().await?.call(&InitProducerIdRequest::default(), 4).await?;
             let response: InitProducerIdResponse = answer.read()?;
@@ -235,11 +239,11 @@ impl ClusterClient {
                 }
             }
         };
-        self.steps(KEPT, calm, step).await
+        self.steps(KEPT, phases, step).await
     }
 
     /// The client of [`AGED`].
-    pub async fn age(&self, calm: &Watch) -> Kept {
+    pub async fn age(&self, phases: &[Watch; 2]) -> Kept {
         let (bytes, random) = (batch(0, None), &self.client.random);
         // No log has ever been longer than `longest`, and none is longer than `sent` now.
         let (mut acked, mut sent, mut longest, mut asked, mut deleted) = (0, 0, 0, 0, 0);
@@ -262,7 +266,7 @@ impl ClusterClient {
                     format!("{AGED} has only the offsets {start} to {longest}"),
                 );
             }
-            if random.chance(1, 50) {
+            if random.chance(1, 20) {
                 let to = start + random.below((acked - start).max(0) as u64 + 1) as i64;
                 asked = to.max(asked);
                 line.delete_before(AGED, to).await?;
@@ -270,6 +274,6 @@ impl ClusterClient {
             }
             Ok(())
         };
-        self.steps(AGED, calm, step).await
+        self.steps(AGED, phases, step).await
     }
 }

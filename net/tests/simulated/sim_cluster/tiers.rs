@@ -82,6 +82,8 @@ pub struct Tiers {
     pub store: Rc<Store>,
     node: Node,
     random: Random,
+    /// 1 while the keepers go on after the faults, and then 2.
+    encore: Watch,
     keepers_done: Watch,
     /// The only node of the cluster that topics are restored into.
     heir: Machine,
@@ -99,6 +101,7 @@ impl Tiers {
             store: Store::new(sim, sim.workload(u64::from(STREAM) - 1)),
             node: sim.node(),
             random,
+            encore: Watch::new(0),
             keepers_done: Watch::new(0),
             heir: Machine::new(sim.node(), 1, Role::Single, of_heir),
             dropped: Cell::new(None),
@@ -120,6 +123,7 @@ impl Tiers {
                 ]
                 .map(|(name, bytes)| (name, bytes.to_string())),
             ),
+            KEPT => all.push(("local.retention.ms", "100".into())),
             RISKY => all.push(("unclean.leader.election.enable", "true".into())),
             _ if topic.starts_with("extra-") => all.clear(),
             _ => all.push((
@@ -138,11 +142,14 @@ impl Tiers {
     pub async fn begin(&self, world: &World, admin: &ClusterClient, calm: &Watch) -> Kept {
         for (number, topic) in (0..).zip([KEPT, AGED]) {
             world.create(admin, topic, 1).await?;
-            let (member, calm, done) =
-                (self.client(world, number, topic), calm.clone(), self.keepers_done.clone());
+            let (member, done) = (self.client(world, number, topic), self.keepers_done.clone());
+            let phases = [calm.clone(), self.encore.clone()];
             self.node.env().spawn_client(async move {
-                let kept =
-                    if topic == KEPT { member.keep(&calm).await } else { member.age(&calm).await };
+                let kept = if topic == KEPT {
+                    member.keep(&phases).await
+                } else {
+                    member.age(&phases).await
+                };
                 kept.unwrap_or_else(|broken| member.client.oracle.report(broken));
                 done.raise(done.value() + 1);
             });
@@ -165,13 +172,7 @@ impl Tiers {
             ];
             self.set(world, states[self.random.below(states.len() as u64) as usize]);
             world.sim.sleep(Duration::from_millis(self.random.between(100, 1_500))).await;
-            let request = ElectLeadersRequest {
-                topic_partitions: None,
-                timeout_ms: 100,
-                ..Default::default()
-            };
-            let elect = async { member.any().await?.call(&request, 2).await };
-            _ = member.client.in_time(Duration::from_millis(200), elect).await;
+            elect_preferred(&member).await;
         }
     }
 
@@ -188,9 +189,9 @@ impl Tiers {
 
     /// The last part of a run, when all is well and the other clients have ended.
     pub async fn finish(&self, world: &World) -> Kept {
-        world.all_done(&self.keepers_done, 2, "keepers").await?;
         let member = self.client(world, 2, "auditor");
         let story = async {
+            self.look_back(world, &member).await?;
             self.outage(world, &member).await?;
             match self.random.below(3) {
                 0 => self.crash_before_seal(world, &member).await?,
@@ -207,6 +208,25 @@ impl Tiers {
             broken(Invariant::EverythingIsAcknowledged, "the tiers do not come to an end")
         };
         future::or(Box::pin(story), late).await
+    }
+
+    /// All that the keepers wrote has left the disks by now. At times a broker is emptied first, and leads again.
+    async fn look_back(&self, world: &World, member: &ClusterClient) -> Kept {
+        let last = world.machines.last().expect("there are some");
+        if last.role == Role::Broker && self.random.chance(1, 2) {
+            world.event(&last.name(), format_args!("ended, its directory emptied"));
+            last.end(End::PowerCut);
+            last.empty();
+            world.begin();
+            world.in_sync().await?;
+            elect_preferred(member).await;
+        }
+        self.set(world, State::Flaky(4));
+        self.encore.raise(1);
+        world.pause(1_000, 2_000).await;
+        self.encore.raise(2);
+        self.set(world, State::Well);
+        world.all_done(&self.keepers_done, 2, "keepers").await
     }
 
     /// Without its bucket a partition goes on, and evicts nothing new.
@@ -431,4 +451,11 @@ async fn eventually(world: &World, check: impl Fn() -> Kept) -> Kept {
         world.sim.sleep(Duration::from_millis(100)).await;
     }
     check()
+}
+
+async fn elect_preferred(member: &ClusterClient) {
+    let request =
+        ElectLeadersRequest { topic_partitions: None, timeout_ms: 100, ..Default::default() };
+    let elect = async { member.any().await?.call(&request, 2).await };
+    _ = member.client.in_time(Duration::from_millis(200), elect).await;
 }
