@@ -240,7 +240,7 @@ def trial_manual() -> None:
     env = ENV | {"PATH": f"{Path(BINARY).parent}:{ENV['PATH']}", "RINGBOLT_BOOTSTRAP_SERVER": address, "RINGBOLT_SHARDS": "1",
                  "RINGBOLT_LISTENERS": f"PLAINTEXT://{address}", "RINGBOLT_ADMIN_LISTENER": f"127.0.0.1:{free_port()}"}
     with tempfile.TemporaryDirectory() as home:
-        done = subprocess.run(["bash", "-ec", f"trap 'kill $(jobs -p)' EXIT\n{script}"], cwd=home, env=env, capture_output=True,
+        done = subprocess.run(["bash", "-ec", f"trap 'kill $(jobs -p); wait' EXIT\n{script}"], cwd=home, env=env, capture_output=True,
                               text=True, timeout=180)
     assert re.search(r"(?s)0 B local.*\n1\n2\n3\n.*Restored clicks.* 100,?000 .*\n1\n2\n3\n", done.stdout), done.stdout + done.stderr
     ok("the manual's trial with a directory works")
