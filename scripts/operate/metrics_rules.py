@@ -23,6 +23,7 @@ CASES = [
     ("QuorumLost", "quorum_leader", "1x20 stale", "1x29 0", UP),
     ("LinkStalled", 'link_partitions_stalled link="l"', "1x30", "0x27 1x3", {}),
     ("MirrorFailed", 'link_mirrors_failed link="l"', "1x30", "0x30", {}),
+    ("BucketFails", 'bucket_faults cause="denied"', "1x30", "0x27 1x3", {}),
     ("DiskFilling", FREE, "300-2x30", "100x30", DISK),
     ("DiskFull", FREE, "32x30", "60x30", DISK),
     ("DiskDead", 'log_dir_offline dir="/d"', "0x29 1", "0x30", {}),
