@@ -4,9 +4,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordinator::cluster::tiers::TierMutant;
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::log::retention::DeleteError;
 use engine::log::{ReadError, Timed};
+use engine::mutants::is_active;
 use engine::producers::ActiveProducer;
 use engine::time::Timestamp;
 use replication::{Isolation, Partition};
@@ -210,6 +212,9 @@ pub async fn tell<E: NetEnv>(partitions: &Rc<Partitions<E>>, ask: Query) -> Quer
             }
             Err(error) => Err(error.into()),
         }),
+        Query::LowWatermark(_) if is_active(TierMutant::DeletesLocally) => {
+            QueryResult::LowWatermark(Ok(Offset::MAX))
+        }
         Query::LowWatermark(_) => QueryResult::LowWatermark(
             partition.and_then(|partition| partition.low_watermark().ok_or(Unavailable::NotLeader)),
         ),
