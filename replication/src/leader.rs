@@ -115,6 +115,8 @@ struct Peer {
     is_late: bool,
     /// The last attempt to add it that the controller refused, because of this replica or another.
     refused: Option<u64>,
+    /// It is outside the ISR, and the metadata shows that the controller would refuse it.
+    is_ineligible: bool,
     /// The time of a fetch, and this log's end then. It stays until the replica has reached that end.
     /// Kafka takes the previous fetch, but with several in flight a promise may never reach that one's end.
     fetched: Option<(Instant, Offset)>,
@@ -135,6 +137,7 @@ impl Peer {
             caught_up_at: now,
             is_late: false,
             refused: None,
+            is_ineligible: false,
             fetched: None,
             since,
         }
@@ -399,6 +402,7 @@ impl Leader {
             Some(known) if fetch.broker_epoch > known => peer.forget_promise(),
             _ => {}
         }
+        peer.is_ineligible &= peer.broker_epoch == Some(fetch.broker_epoch);
         peer.broker_epoch = Some(fetch.broker_epoch);
         match part.position {
             Some(position) => {

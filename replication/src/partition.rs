@@ -13,7 +13,7 @@ use engine::batch::{Checked, Producer};
 use engine::config::LogConfig;
 use engine::env::{Env, Slice};
 use engine::epochs::EpochEnd;
-use engine::ids::{BrokerId, LeaderEpoch, Offset};
+use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use engine::log::retention::DeleteError;
 use engine::log::{
     AppendError, Appended, Chunk, Cleaner, CompactError, Compacted, Limit, Log, Span,
@@ -540,6 +540,18 @@ impl<E: Env> Partition<E> {
     /// result to [`Partition::on_isr_answer`].
     pub fn ask(&self, now: Instant) -> Option<AlterIsr> {
         self.0.replica.borrow_mut().leader_mut()?.ask(now)
+    }
+
+    /// See [`Leader::check_eligibility`]. Call this before [`Partition::ask`].
+    pub fn check_eligibility(&self, test: impl Fn(BrokerId, Option<BrokerEpoch>) -> bool) {
+        if let Some(leader) = self.0.replica.borrow_mut().leader_mut() {
+            leader.check_eligibility(test);
+        }
+    }
+
+    /// Whether it needs another [`Partition::ask`] when a broker becomes active.
+    pub fn has_ineligible(&self) -> bool {
+        self.0.replica.borrow().leader().is_some_and(Leader::has_ineligible)
     }
 
     /// Call this after [`Notices::take_timed`] has named the partition. It stays timed while it has a deadline.

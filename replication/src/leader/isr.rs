@@ -45,6 +45,19 @@ impl Proposal {
 }
 
 impl Leader {
+    /// Keeps replicas that fail this test out of proposals, until it is called again or they register anew.
+    /// The replica of an idle partition seems caught up for as long as its broker is down.
+    pub fn check_eligibility(&mut self, test: impl Fn(BrokerId, Option<BrokerEpoch>) -> bool) {
+        for (id, peer) in &mut self.peers {
+            peer.is_ineligible = !self.isr.contains(id) && !test(*id, peer.broker_epoch);
+        }
+    }
+
+    /// Whether a replica has failed the last [`Leader::check_eligibility`].
+    pub fn has_ineligible(&self) -> bool {
+        self.peers.values().any(|peer| peer.is_ineligible)
+    }
+
     /// A committed ISR, if it is newer than the one known.
     pub(super) fn on_isr(&mut self, partition_epoch: PartitionEpoch, isr: &[BrokerId]) -> bool {
         if partition_epoch <= self.partition_epoch {
@@ -175,7 +188,8 @@ impl Leader {
             peer.promise >= self.leadership.start || self.config.has(Mutant::JoinBeforeEpochStart);
         let fits = peer.fits || self.config.has(Mutant::KeepOldPromise);
         let has_deleted = peer.log_start >= self.deleted_below.min(self.high_watermark);
-        fits && begun && has_deleted && peer.promise >= self.high_watermark && !peer.is_late
+        let is_welcome = !peer.is_late && !peer.is_ineligible;
+        fits && begun && has_deleted && peer.promise >= self.high_watermark && is_welcome
     }
 
     pub(super) fn isr_deadline(&self) -> Option<Instant> {

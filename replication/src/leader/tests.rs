@@ -189,6 +189,28 @@ fn a_dead_replica_keeps_no_live_one_out_of_the_isr() {
     }
 }
 
+#[test]
+fn an_idle_partition_rests_while_a_replica_is_fenced_and_takes_it_back_without_a_fetch() {
+    let mut two = leader(&[ME, OTHER], 0, 0, 1);
+    promise(&mut two, 0, Some(0), 0);
+    two.on_isr(PartitionEpoch(2), &[ME]);
+    two.check_eligibility(|_, _| false);
+    promise(&mut two, 0, None, 1);
+    assert_eq!((two.ask(Instant::ZERO), two.deadline(), two.has_ineligible()), (None, None, true));
+    two.check_eligibility(|id, epoch| (id, epoch) == (OTHER, Some(BrokerEpoch(7))));
+    assert_eq!(two.ask(Instant::ZERO).expect("it is active again").isr.len(), 2);
+}
+
+#[test]
+fn a_replica_that_registers_again_is_checked_again() {
+    let mut two = leader(&[ME, OTHER], 0, 0, 1);
+    two.on_isr(PartitionEpoch(2), &[ME]);
+    two.peers.get_mut(&OTHER).expect("a replica").broker_epoch = Some(BrokerEpoch(6));
+    two.check_eligibility(|_, epoch| epoch == Some(BrokerEpoch(7)));
+    promise(&mut two, 0, Some(0), 0);
+    assert_eq!((two.deadline(), two.has_ineligible()), (Some(Instant::ZERO), false));
+}
+
 /// With fetches in flight, a promise covers less than the log had at the previous one.
 #[test]
 fn a_replica_that_is_always_three_fetches_behind_is_not_late() {

@@ -83,8 +83,20 @@ impl<E: NetEnv> Shard<E> {
             self.partitions().forget(topic.id);
             self.partitions().traffic.borrow_mut().remove(&topic.id);
         }
+        if delta.brokers.iter().any(|it| it.after.as_ref().is_some_and(|it| it.is_active())) {
+            self.reconsider_replicas();
+        }
         (self.0.on_image)(self, &delta);
         self.metadata.image_offset.raise(image.offset().value());
+    }
+
+    /// A broker has become active. Its replicas of idle partitions send nothing that would prompt their leaders.
+    fn reconsider_replicas(&self) {
+        let isr = &self.0.isr;
+        self.partitions().for_each(|id, partition| {
+            isr.asks.borrow_mut().extend(partition.has_ineligible().then_some(id));
+        });
+        isr.asking.raise(isr.asking.value() + 1);
     }
 
     /// Applies the dynamic broker settings.

@@ -76,6 +76,10 @@ pub async fn alter_partitions<E: NetEnv>(shard: Shard<E>) {
         let mut wishes = Vec::new();
         let mut incomplete_leaders = BTreeMap::<_, Vec<_>>::new();
         let mut look = |id: TopicPartition, partition: &Partition<E>| {
+            partition.check_eligibility(|member, epoch| {
+                let is_current = |it: &cluster::Broker| epoch.is_none_or(|epoch| epoch == it.epoch);
+                shard.image().broker(member).is_some_and(|it| it.is_active() && is_current(it))
+            });
             wishes.extend(partition.ask(now).map(|alter| (id, partition.clone(), alter)));
             if let Some(leader) = partition.take_refusal() {
                 incomplete_leaders.entry(leader).or_default().push(id);
