@@ -16,6 +16,8 @@ use tiering::bucket::{Answer, Bucket, Cause, Fault, Operation};
 const LISTED_MAX: usize = 7;
 /// The latest that a request takes effect, and the time after which a client gives up.
 pub const LATE_MAX: Duration = Duration::from_secs(2);
+/// The longest request while the store is well.
+pub const ROUND_TRIP_MAX: Duration = Duration::from_millis(30);
 
 thread_local! {
     /// Threads share a real bucket, and a simulation has one thread.
@@ -78,7 +80,8 @@ impl Store {
     fn call(self: Rc<Self>, operation: Operation) -> Wait<'static, Result<Answer, Fault>> {
         let (random, state) = (&self.random, self.state.get());
         let millis = |low, high| Duration::from_millis(random.between(low, high));
-        let way = if state == State::Slow { millis(100, 700) } else { millis(1, 15) };
+        let way_max = ROUND_TRIP_MAX.as_millis() as u64 / 2;
+        let way = if state == State::Slow { millis(100, 700) } else { millis(1, way_max) };
         let is_seal = matches!(&operation, Operation::Put(key, _) if key.ends_with(".seal"));
         // When it takes effect, when it is answered, and with which fault.
         let (effect, answer, cause) = match state {

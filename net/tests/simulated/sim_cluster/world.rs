@@ -549,7 +549,7 @@ impl World {
     /// Compares every log, as its leader serves it, with the promises.
     async fn compare(&self) -> Kept {
         let member = self.member(PRODUCERS + CONSUMERS + 1, "reader");
-        let until = self.sim.now().after(HEALTHY_MAX);
+        let mut until = self.sim.now().after(HEALTHY_MAX);
         for place in places() {
             let log = loop {
                 if self.sim.now() > until {
@@ -565,6 +565,10 @@ impl World {
                     }
                 }
             };
+            if self.tiers.is_some() {
+                // With the smallest blocks each record takes a round trip to the bucket.
+                until = until.after(super::bucket::ROUND_TRIP_MAX * log.records.len() as u32);
+            }
             self.oracle.check_log(place, &log)?;
             let mut told = Ok(());
             for (offset, tag) in log.records.iter().enumerate() {
