@@ -11,7 +11,9 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 from urllib.request import ProxyHandler, build_opener
@@ -246,6 +248,71 @@ def trial_manual() -> None:
     ok("the manual's trial with a directory works")
 
 
+def trial_settings() -> None:
+    """The page's sections about settings, and the readers that it names."""
+    def values(start: int, end: int) -> str:
+        return "".join(f"{n:05}".ljust(999, "x") + "\n" for n in range(start, end))
+
+    with Minio() as minio, Cluster(1, minio.settings | QUICK) as cluster:
+        def configure(*settings: str, code: int = 0) -> str:
+            return str(cluster.run("config", "set", "--topic", TOPIC, *settings, code=code))
+
+        def evicted() -> bool:
+            return bool(tiers(cluster)["remote_bytes"] > 0 == tiers(cluster)["local_bytes"])
+
+        def start() -> int:
+            return m.bounds(cluster.bootstrap, TOPIC)[0]
+
+        cluster.run("topic", "create", TOPIC, "-p", 1, "-c", "segment.bytes=1048576")
+        cluster.run("produce", TOPIC, input=values(0, 3000))
+        configure("remote.storage.enable=true", "local.retention.ms=6h", "retention.ms=365d")
+        until(lambda: tiers(cluster)["remote_bytes"] > 3_000_000 and not tiers(cluster)["waiting_bytes"], "the upload")
+        assert tiers(cluster)["local_bytes"] > 3_000_000
+        cluster.run("config", "set", "--cluster", "remote.log.manager.copy.max.bytes.per.second=50000000")
+        configure("local.retention.ms=1s")
+        until(evicted, "the eviction")
+        assert "compact" in configure("cleanup.policy=compact", code=1)
+        ok("a topic is tiered with the records that it has, and its disk follows the local retention")
+
+        second = datetime.now(UTC).isoformat(timespec="milliseconds")
+        cluster.run("produce", TOPIC, input=values(3000, 6000))
+        until(evicted, "the eviction")
+        assert cluster.run("consume", TOPIC, "--since", second) == values(3000, 6000)
+        cluster.run("config", "set", "--group", "workers", "share.auto.offset.reset=earliest")
+        assert cluster.run("consume", TOPIC, "--share-group", "workers", "-n", 6000) == values(0, 6000)
+        with Cluster() as target:
+            (source := target.home / "source.properties").write_text(f"bootstrap.servers={cluster.bootstrap}\n")
+            target.run("link", "create", "old", "--from", source, "--topics", TOPIC)
+            until(lambda: target.run("consume", TOPIC) == values(0, 6000), "the mirror")
+        ok("a lookup by time, a share group and a link read from the bucket")
+
+        for count, (hold, release) in enumerate([
+            (["remote.copy.lag.ms=1h", "remote.copy.lag.bytes=1GiB"], ["remote.copy.lag.ms=0"]),
+            (["remote.log.copy.disable=true"], ["remote.log.copy.disable=false"]),
+        ], start=3):
+            configure("local.retention.ms=-2", *hold)
+            uploaded = tiers(cluster)["remote_bytes"]
+            cluster.run("produce", TOPIC, input=values(count * 3000 - 3000, count * 3000))
+            # Three upload intervals.
+            time.sleep(3)
+            assert tiers(cluster)["remote_bytes"] == uploaded and cluster.run("consume", TOPIC) == values(0, count * 3000), hold
+            configure("local.retention.ms=1s", *release)
+            until(evicted, "the eviction")
+        ok("a copy lag and remote.log.copy.disable hold uploads back until they are lifted")
+
+        cluster.run("topic", "trim", TOPIC, "--to-offset", 1500, "--yes")
+        assert cluster.run("consume", TOPIC) == values(1500, 12000)
+        configure("retention.bytes=5MiB")
+        until(lambda: start() > 5000, "the retention")
+        assert start() < 7000 and cluster.run("consume", TOPIC) == values(start(), 12000)
+        assert "remote.log.delete.on.disable" in configure("remote.storage.enable=false", code=1)
+        configure("remote.storage.enable=false", "remote.log.delete.on.disable=true")
+        until(lambda: not list(minio.data.glob("*/data/*/*/*/*")) and start() == 12000, "an empty bucket")
+        cluster.run("produce", TOPIC, input=values(0, 1))
+        assert cluster.run("consume", TOPIC) == values(0, 1)
+        ok("a trim and the retention work on the bucket, and switching the tier off empties it")
+
+
 if __name__ == "__main__":
-    for trial in sys.argv[1:] or ["history", "faults", "https", "manual"]:
+    for trial in sys.argv[1:] or ["history", "faults", "https", "manual", "settings"]:
         globals()[f"trial_{trial}"]()
