@@ -131,6 +131,14 @@ impl RealEnv {
         }
     }
 
+    /// Has the tasks that start from now on dropped when the shard ends, with all that they hold. It is for a process
+    /// that outlives its shards, and costs a little for each task. On epoll that happens anyway.
+    pub fn clean_up_at_end(&self) {
+        if let Tasks::Uring(reactor) = &self.0.tasks {
+            reactor.clean_up_at_end();
+        }
+    }
+
     fn spawn_boxed(&self, queue: Queue, task: Pin<Box<dyn Future<Output = ()>>>) {
         let task = Tracked::new(self.activity().clone(), task);
         self.launch(line::watched(self.clone(), queue, task));

@@ -170,6 +170,21 @@ impl Ring {
         self.reap()
     }
 
+    /// Cancels the operations that no task waits for, and waits until their resources are released.
+    pub(super) fn drain(&self) {
+        let is_left = |slot: &Slot| matches!(slot, Slot::Orphaned(_) | Slot::Posted(_));
+        loop {
+            let Some(key) = self.slots.borrow().iter().position(is_left) else { return };
+            let entry = opcode::AsyncCancel::new(key as u64).build().user_data(UNOBSERVED);
+            // SAFETY: the entry names no memory.
+            unsafe { self.push(&entry) };
+            self.enter(Some(Duration::ZERO));
+            if is_left(&self.slots.borrow()[key]) {
+                self.enter(Some(Duration::from_millis(10)));
+            }
+        }
+    }
+
     fn queued(&self) -> u32 {
         self.uring.borrow_mut().submission().len() as u32
     }

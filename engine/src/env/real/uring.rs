@@ -13,7 +13,8 @@
 //! ([`crate::env::Env::turn`]), and a watchdog looks for a parked thread with runnable tasks
 //! ([`crate::env::activity`]).
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
@@ -57,6 +58,8 @@ pub(super) struct Reactor {
     has_polled: Cell<bool>,
     /// The shard's body has returned.
     has_ended: Cell<bool>,
+    /// The living tasks by their address, if they are to be dropped at the end. glommio leaks a task that waits.
+    living: RefCell<Option<BTreeMap<usize, Waker>>>,
 }
 
 pub(super) fn make(options: &ShardOptions) -> io::Result<(LocalExecutor, Rc<Reactor>)> {
@@ -67,6 +70,7 @@ pub(super) fn make(options: &ShardOptions) -> io::Result<(LocalExecutor, Rc<Reac
         remote: Arc::new(RemoteWakes::new()?),
         has_polled: Cell::new(true),
         has_ended: Cell::new(false),
+        living: RefCell::default(),
     };
     let executor = LocalExecutorBuilder::new(Placement::Unbound)
         .name("shard")
@@ -86,13 +90,23 @@ impl Reactor {
         body: F,
     ) -> F::Output {
         startup.activity.route_wakes(self.remote.clone());
-        executor.run(async {
+        let outcome = executor.run(async {
             enqueue(self.clone().drive(startup.origin, startup.activity.clone()));
             let mut body = pin!(body);
             let outcome = poll_fn(|cx| self.poll_task(body.as_mut(), cx)).await;
             self.has_ended.set(true);
+            self.living.borrow().iter().flat_map(BTreeMap::values).for_each(Waker::wake_by_ref);
             outcome
-        })
+        });
+        if self.living.take().is_some() {
+            self.ring.drain();
+        }
+        outcome
+    }
+
+    /// See [`super::RealEnv::clean_up_at_end`].
+    pub fn clean_up_at_end(&self) {
+        self.living.borrow_mut().get_or_insert_default();
     }
 
     pub fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
@@ -101,10 +115,26 @@ impl Reactor {
             return;
         }
         let reactor = self.clone();
+        if self.living.borrow().is_some() {
+            return enqueue(reactor.run_until_end(Box::pin(task)));
+        }
         enqueue(async move {
             let mut task = pin!(task);
             poll_fn(|cx| reactor.poll_task(task.as_mut(), cx)).await;
         });
+    }
+
+    /// Runs a task, and drops it when the shard ends.
+    async fn run_until_end(self: Rc<Self>, mut task: Pin<Box<dyn Future<Output = ()>>>) {
+        let key = std::ptr::from_ref(&task).addr();
+        let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        self.living.borrow_mut().as_mut().map(|living| living.insert(key, waker));
+        poll_fn(|cx| match self.has_ended.get() {
+            true => Poll::Ready(()),
+            false => self.poll_task(Pin::new(&mut task), cx),
+        })
+        .await;
+        self.living.borrow_mut().as_mut().map(|living| living.remove(&key));
     }
 
     fn poll_task<F: Future>(&self, task: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::Output> {
