@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
@@ -14,10 +14,10 @@ use crate::keystore::read_file;
 use crate::mapping::Rules;
 use crate::oauth::Validator;
 use crate::sasl::{self, Identity, Mechanism, Method};
-use crate::settings::Login;
 use crate::settings::{ExternalLogin, Inbound, Outbound, RECEIVE_BYTES_DEFAULT, Settings, Wrong};
+use crate::settings::{Login, Properties};
 use crate::tls::{self, TlsSettings};
-use crate::{Principal, Protocol, kerberos, scram, sha256};
+use crate::{Principal, Protocol, kerberos, scram, sha256, stores};
 
 /// Time between two looks at the files.
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
@@ -29,6 +29,17 @@ pub struct Security {
     plain: Arc<Acceptor>,
     to_brokers: Arc<Connector>,
     to_controllers: Arc<Connector>,
+    /// The dynamic settings of [`stores`] that are in use.
+    stores: Mutex<Properties>,
+    on_stores: OnceLock<Observer>,
+}
+
+struct Observer(Box<dyn Fn(Properties) + Send + Sync>);
+
+impl fmt::Debug for Observer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Observer")
+    }
 }
 
 impl Security {
@@ -44,22 +55,70 @@ impl Security {
         for_brokers: Option<&str>,
         for_controllers: Option<&str>,
     ) -> Result<Security, String> {
+        Security::with_stores(settings, (for_brokers, for_controllers), Properties::new())
+    }
+
+    /// The same with dynamic settings that have passed [`stores::check`]. The files that they replace are not read.
+    pub fn with_stores(
+        settings: &Settings,
+        (for_brokers, for_controllers): (Option<&str>, Option<&str>),
+        stores: Properties,
+    ) -> Result<Security, String> {
         let own =
             [(for_brokers, &settings.to_brokers), (for_controllers, &settings.to_controllers)];
         let mut acceptors = BTreeMap::new();
         for (name, inbound) in &settings.listeners {
             let own = own.iter().find(|(of, _)| of.is_some_and(|it| it.eq_ignore_ascii_case(name)));
             let own = own.and_then(|(_, outbound)| outbound.login.as_ref());
-            let acceptor = Acceptor::load(inbound, settings.token_secret.is_some(), own);
+            let acceptor = Acceptor::load(
+                inbound,
+                settings.token_secret.is_some(),
+                own,
+                (Some(name), &stores),
+            );
             let acceptor = acceptor.map_err(|why| format!("listener {name}: {why}"))?;
             acceptors.insert(name.clone(), acceptor.into());
         }
         Ok(Security {
             acceptors,
             plain: Arc::default(),
-            to_brokers: Connector::load(&settings.to_brokers)?.into(),
-            to_controllers: Connector::load(&settings.to_controllers)?.into(),
+            to_brokers: Connector::with_stores(&settings.to_brokers, (for_brokers, &stores))?
+                .into(),
+            to_controllers: Connector::with_stores(
+                &settings.to_controllers,
+                (for_controllers, &stores),
+            )?
+            .into(),
+            stores: stores.into(),
+            on_stores: OnceLock::new(),
         })
+    }
+
+    /// Has `observer` called with each change of the dynamic settings. Only the first one counts.
+    pub fn on_stores(&self, observer: impl Fn(Properties) + Send + Sync + 'static) {
+        _ = self.on_stores.set(Observer(Box::new(observer)));
+    }
+
+    /// Whether [`Security::set_stores`] would succeed.
+    pub fn check_stores(&self, stores: &Properties) -> Result<(), String> {
+        self.load_stores(stores).map(drop)
+    }
+
+    /// Has new connections use these dynamic settings, which have passed [`stores::check`]. An error changes nothing.
+    pub fn set_stores(&self, stores: Properties) -> Result<(), String> {
+        if *lock(&self.stores) != stores {
+            self.load_stores(&stores)?.into_iter().for_each(|switch| switch());
+            *lock(&self.stores) = stores.clone();
+            tracing::info!("new connections use the changed key and trust stores");
+            self.on_stores.get().inspect(|observer| (observer.0)(stores));
+        }
+        Ok(())
+    }
+
+    fn load_stores(&self, stores: &Properties) -> Result<Vec<Switch<'_>>, String> {
+        let servers = self.acceptors.values().flat_map(|it| &it.tls).map(|it| it.prepare(stores));
+        let clients = self.to_brokers.tls.iter().chain(&self.to_controllers.tls);
+        servers.chain(clients.map(|it| it.prepare(stores))).filter_map(Result::transpose).collect()
     }
 
     /// Starts a thread that reloads certificates and JWKS, if there are any. It ends with `self`.
@@ -116,7 +175,12 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    fn load(inbound: &Inbound, has_tokens: bool, own: Option<&Login>) -> Result<Acceptor, String> {
+    fn load(
+        inbound: &Inbound,
+        has_tokens: bool,
+        own: Option<&Login>,
+        stores: Stores<'_>,
+    ) -> Result<Acceptor, String> {
         let oauth = inbound.oauth.as_ref().map(Validator::load).transpose()?.map(Arc::new);
         let kerberos = inbound.kerberos.as_ref().map(kerberos::Acceptor::load).transpose()?;
         let kerberos = kerberos.map(Arc::new);
@@ -134,7 +198,7 @@ impl Acceptor {
         let tls = inbound.tls.as_ref();
         Ok(Acceptor {
             protocol: inbound.protocol,
-            tls: tls.map(|tls| Watched::load(tls, TlsSettings::server)).transpose()?,
+            tls: tls.map(|tls| Watched::load(tls, stores, TlsSettings::server)).transpose()?,
             rules: Rules::parse(tls.map_or("", |tls| &tls.rules))?,
             methods: methods.collect(),
             oauth,
@@ -219,7 +283,11 @@ impl Drop for StepPermit {
 impl Connector {
     /// Reads the files that the settings name.
     pub fn load(outbound: &Outbound) -> Result<Connector, String> {
-        let tls = outbound.tls.as_ref().map(|tls| Watched::load(tls, TlsSettings::client));
+        Connector::with_stores(outbound, (None, &Properties::new()))
+    }
+
+    fn with_stores(outbound: &Outbound, stores: Stores<'_>) -> Result<Connector, String> {
+        let tls = outbound.tls.as_ref().map(|tls| Watched::load(tls, stores, TlsSettings::client));
         let identity = match &outbound.external {
             None => outbound.login.clone().map(Identity::Password),
             Some(ExternalLogin::Bearer(it)) => Some(Identity::Bearer(Tokens::new(it).into())),
@@ -269,35 +337,69 @@ impl Connector {
 /// A configuration of rustls that follows its files. Open connections keep the one they began with.
 #[derive(Debug)]
 struct Watched<T> {
-    settings: TlsSettings,
+    /// Its listener, and its settings from the start.
+    listener: Option<String>,
+    configured: TlsSettings,
     build: Build<T>,
     current: Mutex<Arc<T>>,
+    /// Held while files are read, so that an older configuration cannot overtake a newer one.
+    source: Mutex<Source>,
+}
+
+#[derive(Debug)]
+struct Source {
+    settings: TlsSettings,
     /// The files' digests at the last attempt. Unlike times, they also notice a swapped link.
-    seen: Mutex<Vec<Option<[u8; 32]>>>,
+    seen: Vec<Option<[u8; 32]>>,
 }
 
 type Build<T> = fn(&TlsSettings) -> Result<T, String>;
+/// A listener, and the dynamic settings of all.
+type Stores<'s> = (Option<&'s str>, &'s Properties);
+/// Puts a loaded configuration into use.
+type Switch<'w> = Box<dyn FnOnce() + 'w>;
 
 impl<T> Watched<T> {
-    fn load(settings: &TlsSettings, build: Build<T>) -> Result<Watched<T>, String> {
-        let seen = digests(settings).into();
-        let current = Mutex::new(build(settings)?.into());
-        Ok(Watched { settings: settings.clone(), build, current, seen })
+    fn load(
+        configured: &TlsSettings,
+        (listener, given): Stores<'_>,
+        build: Build<T>,
+    ) -> Result<Watched<T>, String> {
+        let settings = stores::applied(configured, listener, given)?;
+        let seen = digests(&settings);
+        let current = Mutex::new(build(&settings)?.into());
+        let (listener, source) = (listener.map(String::from), Source { settings, seen }.into());
+        Ok(Watched { listener, configured: configured.clone(), build, current, source })
     }
 
     fn current(&self) -> Arc<T> {
         lock(&self.current).clone()
     }
 
+    /// Loads the configuration for these dynamic settings, unless it is in use.
+    fn prepare(&self, given: &Properties) -> Result<Option<Switch<'_>>, String> {
+        let settings = stores::applied(&self.configured, self.listener.as_deref(), given)?;
+        if lock(&self.source).settings == settings {
+            return Ok(None);
+        }
+        let seen = digests(&settings);
+        let config = (self.build)(&settings)?;
+        Ok(Some(Box::new(move || {
+            let mut source = lock(&self.source);
+            (*source, *lock(&self.current)) = (Source { settings, seen }, config.into());
+        })))
+    }
+
     fn reload(&self) {
-        let now = digests(&self.settings);
-        if std::mem::replace(&mut *lock(&self.seen), now.clone()) == now {
+        let mut source = lock(&self.source);
+        let now = digests(&source.settings);
+        if std::mem::replace(&mut source.seen, now.clone()) == now {
             return;
         }
-        match (self.build)(&self.settings) {
+        match (self.build)(&source.settings) {
             Ok(config) => {
                 *lock(&self.current) = config.into();
-                let files: Vec<_> = self.settings.files().collect();
+                let files: Vec<_> = source.settings.files().collect();
                 tracing::info!(?files, "new connections use the changed certificates");
             }
             Err(why) => tracing::warn!("the old certificates stay in use: {why}"),
@@ -309,7 +411,7 @@ fn digests(settings: &TlsSettings) -> Vec<Option<[u8; 32]>> {
     settings.files().map(|path| Some(sha256(&read_file(path).ok()?))).collect()
 }
 
-/// These locks guard one assignment or clone, which no panic can leave half done.
+/// These locks guard values that are assigned whole, so no panic leaves one half done.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

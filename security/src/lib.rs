@@ -36,6 +36,7 @@ mod p521;
 pub mod sasl;
 pub mod scram;
 pub mod settings;
+pub mod stores;
 mod system_library;
 pub mod tls;
 pub mod tls_error;

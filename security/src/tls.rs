@@ -60,6 +60,23 @@ impl Origin {
         }
     }
 
+    /// The store that `scope` makes of `before`. It keeps the password or the path that is not given.
+    fn changed(
+        before: &Option<Origin>,
+        scope: &Scope<'_>,
+        kind: &str,
+    ) -> Result<Option<Origin>, Wrong> {
+        let given = Origin::parse(scope, kind, &[])?;
+        let password =
+            scope.find(&format!("ssl.{kind}.password")).map(|(_, it)| it.expose_text().trim());
+        let password = match (password, before) {
+            (None, Some(Origin::File { password, .. })) => password.clone(),
+            (given, _) => given.filter(|it| !it.is_empty()).map(Secret::from),
+        };
+        let path = given.as_ref().or(before.as_ref()).and_then(Origin::path);
+        Ok(path.map(|path| Origin::File { path: path.into(), password }).or_else(|| before.clone()))
+    }
+
     fn path(&self) -> Option<&Path> {
         if let Origin::File { path, .. } = self { Some(path) } else { None }
     }
@@ -129,6 +146,22 @@ impl TlsSettings {
             return Err(scope.wrong(AUTH, "name the clients' authority in ssl.truststore.location"));
         }
         Ok(tls)
+    }
+
+    /// These settings with the stores of `scope`.
+    pub(crate) fn with_stores(&self, scope: &Scope<'_>) -> Result<TlsSettings, Wrong> {
+        let follows_store = match &self.keys {
+            Some(Origin::File { password: Some(password), .. }) => *password == self.key_password,
+            _ => self.key_password.expose().is_empty(),
+        };
+        let of_store = scope.text("ssl.keystore.password").filter(|_| follows_store);
+        let key_password = scope.text("ssl.key.password").or(of_store);
+        Ok(TlsSettings {
+            keys: Origin::changed(&self.keys, scope, "keystore")?,
+            trust: Origin::changed(&self.trust, scope, "truststore")?,
+            key_password: key_password.map_or_else(|| self.key_password.clone(), Secret::from),
+            ..self.clone()
+        })
     }
 
     /// The file that holds the private key.
