@@ -2,6 +2,8 @@
 //! request finds the processor's caches cold, and pays for each page of code that it touches.
 //!
 //! The list only affects speed: a name that matches nothing is ignored. `scripts/hot-functions` renews it.
+//!
+//! It also tells the compiler the commit.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,9 +13,17 @@ const LIST: &str = "hot-functions.txt";
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed={LIST}");
+    println!("cargo::rerun-if-env-changed=RINGBOLT_COMMIT");
+    let is_release = env::var("PROFILE").as_deref() == Ok("release");
+    // Each commit would compile a debug build again.
+    let found = || if is_release { commit().unwrap_or("unknown".into()) } else { "debug".into() };
+    println!(
+        "cargo::rustc-env=RINGBOLT_COMMIT={}",
+        env::var("RINGBOLT_COMMIT").unwrap_or_else(|_| found())
+    );
     let flags = env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
     // A profile gives the linker a better order.
-    if env::var("PROFILE").as_deref() != Ok("release") || flags.contains("profile-") {
+    if !is_release || flags.contains("profile-") {
         return Ok(());
     }
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets it"));
@@ -24,6 +34,25 @@ fn main() -> io::Result<()> {
         println!("cargo::rustc-link-arg-bins={argument}");
     }
     Ok(())
+}
+
+/// The commit that is checked out. Cargo runs this again when that changes.
+fn commit() -> Option<String> {
+    let git = |words: &[&str]| {
+        let output =
+            Command::new("git").args(words).output().ok().filter(|it| it.status.success())?;
+        Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
+    // A copy of the sources may lie inside another project's repository.
+    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    for file in ["HEAD", "logs/HEAD"] {
+        if let Some(path) =
+            git(&["rev-parse", "--git-path", file]).filter(|it| Path::new(it).exists())
+        {
+            println!("cargo::rerun-if-changed={path}");
+        }
+    }
+    git(&["rev-parse", "--short=10", "HEAD"])
 }
 
 /// Each function has a section for its code, and perhaps one for its jump tables.

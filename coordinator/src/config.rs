@@ -6,6 +6,7 @@ use crate::cluster::ClusterId;
 use crate::controller::Mutant;
 use crate::group::consumer::times::Bounds;
 use crate::group::share::ShareConfig;
+use crate::group::streams::StreamsConfig;
 
 /// How many producer ids a broker is given at once; Kafka's `ProducerIdsBlock`.
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
@@ -60,6 +61,8 @@ pub struct Config {
     pub group_times: Bounds,
     /// The same for the settings of share groups.
     pub share_groups: ShareConfig,
+    /// The same for streams groups.
+    pub streams_groups: StreamsConfig,
     /// Bytes of metadata records after which a snapshot is taken
     /// (`metadata.log.max.record.bytes.between.snapshots`).
     pub snapshot_bytes: u64,
@@ -111,6 +114,7 @@ impl Default for Config {
             configured_groups_max: 100_000,
             group_times: Bounds::default(),
             share_groups: ShareConfig::default(),
+            streams_groups: StreamsConfig::default(),
             snapshot_bytes: 20 << 20,
             session_timeout: Some(Duration::from_millis(1500)),
             leader_rebalance: Some(Duration::from_secs(300)),

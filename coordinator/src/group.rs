@@ -6,7 +6,8 @@
 //! ([`classic`]). After a failover the members of the last assigned generation continue
 //! undisturbed, and the members restart any rebalance that was in progress. Groups of the consumer
 //! protocol (KIP-848) store their whole state ([`consumer`]). A live group can convert from one
-//! protocol to the other ([`consumer::convert`]). Share groups (KIP-932) are in [`share`].
+//! protocol to the other ([`consumer::convert`]). Share groups (KIP-932) are in [`share`],
+//! and those of Kafka Streams (KIP-1071) in [`streams`].
 //!
 //! Invariants, tried by `tests/simulated/groups.rs` on seeds, and by [`mutant`] on the code itself:
 //! * **OneOwnerPerGeneration**: within a generation no two members are told the same partition.
@@ -56,6 +57,7 @@ pub mod offsets;
 pub mod records;
 pub mod request;
 pub mod share;
+pub mod streams;
 pub mod table;
 pub mod timers;
 
@@ -78,6 +80,8 @@ pub struct Hard {
     pub pending: Pending,
     /// The share groups, which are not among [`Hard::groups`].
     pub shares: share::ShareGroups,
+    /// The streams groups. Each is also among [`Hard::groups`], as if it only committed offsets.
+    pub streams: streams::StreamsGroups,
 }
 
 /// The state that is lost when the machine stops.
@@ -90,6 +94,8 @@ pub struct Soft {
     consumers: BTreeMap<Rc<str>, consumer::Soft>,
     /// The target assignments of share groups with members.
     share_targets: BTreeMap<Rc<str>, share::members::Target>,
+    /// Streams groups with members.
+    streams: BTreeMap<Rc<str>, streams::Live>,
     /// The topics as the newest request showed them, and what is known of regular expressions.
     topics: View,
     /// The regular expressions of consumer groups, by group, where there are any …
@@ -143,6 +149,7 @@ impl Machine for Groups {
         if from.is_none() {
             soft.sweep.begin(seen.config, seen.at.now, &mut soft.timers);
             share::members::take_up(seen, soft);
+            streams::heartbeat::take_up(seen, soft);
         }
         let mut members = 0;
         let from = from.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -182,6 +189,7 @@ impl Machine for Groups {
             | Request::DeleteOffsets(_)
             | Request::Delete(_) => true,
             Request::Share(request) => request.writes(),
+            Request::Streams(request) => request.heartbeat.is_some(),
             Request::Heartbeat(_)
             | Request::Patterns(_)
             | Request::Matches(_)
@@ -205,11 +213,13 @@ impl Machine for Groups {
         request: Request,
         out: &mut Outcome<Groups>,
     ) {
-        if let Some(refusal) = share::name_conflict(seen.hard, &request) {
+        let conflict = share::name_conflict(seen.hard, &request);
+        if let Some(refusal) = conflict.or_else(|| streams::name_conflict(seen.hard, &request)) {
             return out.reply(from, refusal);
         }
         let reply = match request {
             Request::Share(request) => return share::decide(seen, soft, from, *request, out),
+            Request::Streams(request) => return streams::decide(seen, soft, from, *request, out),
             Request::Join(join) => return decide_join(seen, soft, from, join, out),
             Request::Sync(sync) => return decide_sync(seen, soft, from, sync, out),
             Request::Heartbeat(beat) => return decide_heartbeat(seen, soft, from, beat, out),
@@ -307,6 +317,9 @@ impl Machine for Groups {
             Alarm::ShareSession(name, member) => {
                 return share::members::on_silence(seen, soft, (name, member), out);
             }
+            Alarm::StreamsMember(name, member) => {
+                return streams::heartbeat::on_timeout(seen, soft, (name, member), out);
+            }
             Alarm::Join(name) | Alarm::Sync(name) | Alarm::Session(name, _) => name.clone(),
         };
         let Some(live) = soft.live.get_mut(&name) else { return };
@@ -334,14 +347,15 @@ impl Machine for Groups {
             Record::Classic(name, value) => {
                 // A log written by other software may leave offsets behind. Ringbolt deletes them
                 // first.
-                let has_offsets = hard.offsets.has_group(name);
-                hard.groups.apply_classic(name, value.as_ref(), has_offsets);
+                let keeps_name = hard.keeps_name(name);
+                hard.groups.apply_classic(name, value.as_ref(), keeps_name);
             }
             Record::Consumer(record) => {
-                let has_offsets = hard.offsets.has_group(&record.group);
-                hard.groups.apply_consumer(&record.group, &record.change, has_offsets);
+                let keeps_name = hard.keeps_name(&record.group);
+                hard.groups.apply_consumer(&record.group, &record.change, keeps_name);
             }
             Record::Share(record) => share::apply(&mut hard.shares, record),
+            Record::Streams(record) => streams::apply(hard, record),
             Record::Unknown(_) => {}
         }
     }
@@ -365,6 +379,11 @@ impl Machine for Groups {
 }
 
 impl Hard {
+    /// Whether the name stays when its classic or consumer group ends.
+    fn keeps_name(&self, group: &str) -> bool {
+        self.offsets.has_group(group) || self.streams.contains_key(group)
+    }
+
     /// Applies a committed offset whose record is at `at`.
     fn commit(&mut self, key: &OffsetKey, at: Offset, value: &OffsetValue) {
         self.pending.supersede(key, at);
@@ -469,7 +488,7 @@ fn decide_join(
     out: &mut Outcome<Groups>,
 ) {
     soft.see(seen, std::mem::take(&mut join.topics));
-    // A consumer group without members makes room for a classic one.
+    // A consumer or streams group without members makes room for a classic one.
     let (mut is_there, mut makes_room) = (soft.live.contains_key(&*join.group), Vec::new());
     let found = seen.hard.groups.find(&join.group);
     let checked = check_join(seen, &join).and_then(|()| check_room(soft, &join));
@@ -478,7 +497,13 @@ fn decide_join(
             let joined = consumers::decide_join(seen, soft, (name, group), join, out);
             return out.reply(from, Reply::Joined(joined));
         }
-        Some((_, Group::Consumer(group))) => makes_room = group.tombstones(),
+        Some((name, Group::Consumer(group))) => {
+            let gone = |change| Record::Consumer(consumer::Record { group: name.clone(), change });
+            makes_room.extend(group.tombstones().into_iter().map(gone));
+        }
+        Some((name, _)) if streams::find(seen.hard, name).is_some() => {
+            makes_room.extend(streams::StreamsGroup::tombstones(name));
+        }
         Some((_, Group::Classic(_))) => is_there = true,
         None => {}
     }
@@ -503,8 +528,7 @@ fn decide_join(
             // The group exists from now on, and appears in lists of groups.
             context.remember(Live::new(seen.at.wall).to_value());
         }
-        let gone = |change| Record::Consumer(consumer::Record { group: name.clone(), change });
-        context.out.records.splice(before..before, makes_room.into_iter().map(gone));
+        context.out.records.splice(before..before, makes_room);
     }
     soft.tidy(&name);
 }

@@ -104,6 +104,12 @@ use net::wire::share_peers::{
     DeadLettersRequest, DeadLettersResponse, ShareInspectRequest, ShareInspectResponse,
     ShareStoreRequest, ShareStoreResponse,
 };
+use net::wire::streams_group_describe::{
+    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+};
+use net::wire::streams_group_heartbeat::{
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+};
 use net::wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use net::wire::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use net::wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
@@ -246,6 +252,7 @@ entries! {
         DescribeTopicPartitionsRequest<'_>,
         ShareGroupHeartbeatRequest<'_>, ShareGroupDescribeRequest<'_>,
         ShareFetchRequest<'_>, ShareAcknowledgeRequest<'_>,
+        StreamsGroupHeartbeatRequest<'_>, StreamsGroupDescribeRequest<'_>,
         DescribeShareGroupOffsetsRequest<'_>, AlterShareGroupOffsetsRequest<'_>,
         DeleteShareGroupOffsetsRequest<'_>, QuorumRequest<'_>, ControlRequest<'_>,
         MetadataFetchRequest, QuorumChangeRequest<'_>,
@@ -281,6 +288,7 @@ entries! {
         ListConfigResourcesResponse<'_>, DescribeTopicPartitionsResponse<'_>,
         ShareGroupHeartbeatResponse<'_>, ShareGroupDescribeResponse<'_>,
         ShareFetchResponse<'_>, ShareAcknowledgeResponse<'_>,
+        StreamsGroupHeartbeatResponse<'_>, StreamsGroupDescribeResponse<'_>,
         DescribeShareGroupOffsetsResponse<'_>, AlterShareGroupOffsetsResponse<'_>,
         DeleteShareGroupOffsetsResponse<'_>, QuorumResponse<'_>,
         ControlResponse<'_>, MetadataFetchResponse<'_>, QuorumChangeResponse<'_>,

@@ -47,6 +47,7 @@ pub mod share_fetch;
 pub mod share_groups;
 pub mod share_offsets;
 pub mod share_peers;
+mod streams_groups;
 pub mod topics;
 pub mod transactions;
 pub mod txn_offsets;

@@ -32,7 +32,7 @@ pub use admission::{fetch_session, queues, usage};
 pub(crate) use partitions::producers;
 pub use partitions::{append, maintenance, moves, opening, query, read, roles, throttle};
 use partitions::{cleaner, lost};
-pub(crate) use shard::{background, decide, ready_set};
+pub(crate) use shard::{background, decide, key_stores, ready_set};
 pub use shard::{calls, forwarded, isr, mesh, strays, survey};
 pub(crate) use storage::files;
 pub use storage::log_dirs;

@@ -3,6 +3,7 @@
 //! controller responds in the [`controller_server`]. [`upgrade`] refuses a feature that some
 //! controller lacks.
 
+mod controller_admin;
 pub mod controller_client;
 pub mod controller_server;
 mod deaths;

@@ -42,6 +42,7 @@ pub mod settings;
 mod shards;
 mod share;
 pub mod store;
+mod streams;
 pub mod tiering;
 pub mod topic;
 pub mod trust;
@@ -507,11 +508,14 @@ impl Layers {
         if let Err(BoundsError { setting, must, than }) = groups.consumer.times.check() {
             self.wrong(setting, &format!("must be {must} {than}"));
         }
-        if let Err(BoundsError { setting, must, than }) = groups.share.check() {
+        if let Err(BoundsError { setting, must, than }) =
+            groups.share.check().and(groups.streams.check())
+        {
             self.wrong(setting, &format!("must be {must} {than}"));
         }
         config.topics.group_times = config.groups.consumer.times;
         config.topics.share_groups = config.groups.share.clone();
+        config.topics.streams_groups = config.groups.streams.clone();
     }
 
     /// Shortens a heartbeat interval with which the broker would be fenced. The session is the active

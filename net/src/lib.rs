@@ -23,7 +23,7 @@
 //! | [`api`] | the context of a request, the authorizer, the quotas, and the handlers |
 //! | [`server`] | a client's connection: its limits, its authentication, and the [`server::pipeline`] of its requests |
 //! | [`cluster`] | the broker's lifecycle, the metadata image, the controller's client and server |
-//! | [`process`] | start-up checks, a shard from start to stop, signals |
+//! | [`process`] | start-up checks, a shard from start to stop, signals; an [`EmbeddedBroker`] for tests |
 //!
 //! ## The way of a Produce
 //!
@@ -65,3 +65,5 @@ pub mod server;
 mod share;
 pub mod transport;
 pub mod wire;
+
+pub use process::embedded::EmbeddedBroker;

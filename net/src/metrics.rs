@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use coordinator::image::Image;
@@ -22,6 +22,9 @@ use crate::wire::apis::APIS;
 pub mod health;
 pub mod links;
 pub mod survey;
+
+/// The commit that the program was built from, once it has said so.
+pub static COMMIT: OnceLock<&str> = OnceLock::new();
 
 /// A part of the time that a request takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

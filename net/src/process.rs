@@ -3,15 +3,17 @@
 use std::cell::RefCell;
 use std::io::Write;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use coordinator::cluster::ClusterId;
 use engine::env::activity::Activity;
-use engine::env::real::{RealEnv, Shards};
+use engine::env::real::RealEnv;
 use nix::sys::statvfs::statvfs;
 use security::Security;
+use security::settings::Properties;
 use tiering::keys::Keys;
 use tiering::remote::Remote;
 
@@ -36,6 +38,8 @@ use crate::process::stop::StopSignals;
 use crate::process::watchdog::Watchdog;
 
 pub mod checks;
+pub mod embedded;
+mod key_stores;
 pub mod log_lines;
 pub mod memory;
 pub mod node;
@@ -112,6 +116,8 @@ enum News {
     Ended(usize, Result<(), NodeError>),
     /// The device of a log directory has failed: which one of [`Options::dirs`].
     LogDirFailed(usize),
+    /// Other key stores or trust stores are in use.
+    Stores(Properties),
     /// The first signal to stop came.
     Stop,
     /// Each shard is to send a survey here.
@@ -120,6 +126,7 @@ enum News {
 
 /// The state that the log directories keep about this broker.
 struct Directory {
+    path: PathBuf,
     session: Session,
     others: OtherDirs,
 }
@@ -140,7 +147,7 @@ pub fn run(resolved: Resolved, supervisor: &dyn Supervisor) -> ExitCode {
     for warning in &resolved.warnings {
         tracing::warn!("{warning}");
     }
-    match serve(resolved, supervisor) {
+    match serve(resolved, supervisor, Hosting::OwnProcess) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
             eprintln!("ringbolt: {why}");
@@ -152,19 +159,37 @@ pub fn run(resolved: Resolved, supervisor: &dyn Supervisor) -> ExitCode {
 /// The reason why a node did not start, or ended.
 pub type Stopped = Box<dyn std::error::Error>;
 
-fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stopped> {
-    let began = Instant::now();
-    let hangup = reload::ReloadSignal::block()?;
-    let signals = StopSignals::block()?;
+/// Whether a node may use the signals and the standard output of its process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Hosting {
+    OwnProcess,
+    Embedded,
+}
+
+fn serve(
+    mut resolved: Resolved,
+    supervisor: &dyn Supervisor,
+    hosting: Hosting,
+) -> Result<(), Stopped> {
+    let (began, owns_process) = (Instant::now(), hosting == Hosting::OwnProcess);
+    let hangup = owns_process.then(reload::ReloadSignal::block).transpose()?;
+    let signals = owns_process.then(StopSignals::block).transpose()?;
+    let shown = Vec::from_iter(resolved.shown());
     let config = &mut resolved.config;
     memory::detect(config);
     let shards = shards::count(config);
     let cluster = config.cluster.as_ref();
     let for_brokers = cluster.map(|it| &*it.peer_listener);
     let for_controllers = cluster.and_then(|it| it.control.as_ref()).map(|it| &*it.name);
-    let security = Arc::new(Security::of_node(&config.security, for_brokers, for_controllers)?);
+    let stores = key_stores::kept(&config.data_dir, &config.security, &shown);
+    let security = Security::with_stores(&config.security, (for_brokers, for_controllers), stores)
+        .or_else(|why| {
+            // The configuration may have been brought up to date instead.
+            Security::of_node(&config.security, for_brokers, for_controllers).map_err(|_| why)
+        });
+    let security = Arc::new(security?);
     security.watch()?;
-    hangup.handle(security.clone(), config.security.audit_file.clone())?;
+    hangup.map(|it| it.handle(security.clone(), config.security.audit_file.clone())).transpose()?;
     if let Some(path) = &config.security.audit_file {
         log_lines::audit_to(path)
             .map_err(|error| format!("audit.log.file {}: {error}", path.display()))?;
@@ -203,6 +228,8 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
     }
     let (bindings, addresses) = bind_all(config, shards)?;
     let (news_tx, news) = mpsc::channel();
+    let observer = news_tx.clone();
+    security.on_stores(move |stores| _ = observer.send(News::Stores(stores)));
     let (startups, to_shards) = startups(bindings, &news_tx);
     let mut banner = Banner::new(config, &identity, addresses.clone(), shards, notes);
     let quorum = quorum_options(config, &session);
@@ -245,15 +272,18 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
     let clocks = node.clocks.clone();
     let body = move |env: RealEnv, startup: Startup| {
         clocks.get_or_init(|| (Instant::now(), engine::env::Env::now(&env)));
+        if !owns_process {
+            env.clean_up_at_end();
+        }
         run_shard(env, startup, options.clone())
     };
     let running = event_loop.start(&node.config, startups, body)?;
     let event_loop = node.event_loop.get_or_init(|| event_loop);
     _ = node.shards.set(running.activities().to_vec());
-    wait_for_signal(signals, news_tx)?;
-    let directory = RefCell::new(Directory { session, others });
+    signals.map(|signals| wait_for_signal(signals, news_tx)).transpose()?;
+    let watchdog = owns_process.then(|| Watchdog::start(&running)).transpose()?;
+    let directory = RefCell::new(Directory { path: data_dir.clone(), session, others });
     let outcome = watch(
-        &running,
         (&news, supervisor),
         || {
             // A controller without partitions is ready before it joins a quorum; its vote says
@@ -262,16 +292,19 @@ fn serve(mut resolved: Resolved, supervisor: &dyn Supervisor) -> Result<(), Stop
                 keep_identity(&lock, &data_dir, &identity)?;
                 directory.borrow_mut().others.ready(&lock, &identity)?;
             }
-            banner.print(began.elapsed(), event_loop, serves.then(|| dirs.io_mode()));
+            if owns_process {
+                banner.print(began.elapsed(), event_loop, serves.then(|| dirs.io_mode()));
+            }
             supervisor.ready(&node);
             Ok(())
         },
         to_shards,
         (&directory, &lock),
     );
+    drop(watchdog);
     if outcome.is_ok() {
         running.join();
-        let Directory { session, mut others } = directory.into_inner();
+        let Directory { session, mut others, .. } = directory.into_inner();
         if dirs.is_whole(shards) {
             others.forget(&lock)?;
         }
@@ -411,13 +444,11 @@ async fn run_shard(env: RealEnv, startup: Startup, options: Arc<Options>) {
 /// Follows the shards from ready to ended. `ready` is called when all of them serve; the session
 /// notes what becomes of them.
 fn watch(
-    running: &Shards<()>,
     (news, supervisor): (&mpsc::Receiver<News>, &dyn Supervisor),
     ready: impl FnOnce() -> Result<(), Stopped>,
     to_shards: Vec<ToShard>,
     (directory, lock): (&RefCell<Directory>, &DataLock),
 ) -> Result<(), Stopped> {
-    let _watchdog = Watchdog::start(running)?;
     let mut ready = Some(ready);
     let (mut serving, mut ended) = (0, 0);
     while ended < to_shards.len() {
@@ -434,6 +465,7 @@ fn watch(
                 directory.borrow_mut().session.registered(lock)?;
                 to_shards.iter().for_each(|shard| drop(shard.noted.try_send(())));
             }
+            News::Stores(stores) => key_stores::keep(&directory.borrow().path, &stores),
             News::LogDirFailed(at) => directory.borrow_mut().others.fail(lock, at),
             // Its session is not marked as clean: the next start recovers as after a kill.
             News::Stop if ready.is_some() => {

@@ -17,6 +17,7 @@ mod configs;
 mod copied_offsets;
 mod error;
 mod fetch;
+mod group_member;
 mod groups;
 mod healing;
 mod health;
@@ -27,15 +28,18 @@ mod produce;
 mod replicas;
 mod share_groups;
 mod share_member;
+mod streams_groups;
 mod target;
 mod tiers;
 mod topics;
+mod transactions;
 
 pub use cluster::{Broker, Cluster, Feature, Quorum, Voter};
 pub use configs::{Alter, Config, Resource};
 pub(crate) use copied_offsets::GroupOffsets;
 pub use error::{Error, Result, check};
 pub use fetch::{DECODED_BYTES_MAX, FetchOptions, Fetched, Record};
+pub use group_member::GroupMember;
 pub use groups::{Group, GroupListing, Member};
 pub use healing::{Damaged, DirProgress, Healing};
 pub(crate) use health::slower_than;
@@ -50,9 +54,11 @@ pub use produce::Producer;
 pub use replicas::{Election, LogDir, Reassignment, Replica};
 pub use share_groups::{Blocker, SHARE, Window, Windows};
 pub use share_member::{Delivery, ShareMember};
+pub use streams_groups::{MemberTasks, STREAMS};
 pub use target::{Target, read_settings};
 pub use tiers::{BucketFault, Restore, RestoredPartition, StoredTopic, TierBytes};
 pub use topics::{Partition, Topic, TopicPartition};
+pub use transactions::{ONGOING, OpenTransaction, Transaction, UNFINISHED};
 
 /// Most attempts for each thing of a call about many.
 pub const ROUNDS_MAX: usize = 3;

@@ -30,6 +30,7 @@ mod share_group;
 mod status;
 mod steer;
 mod topic;
+mod transaction;
 mod user;
 
 pub use connection::Connection;
@@ -44,7 +45,7 @@ pub struct Exit(pub u8);
 
 /// A broker for Kafka's clients, and the tools for any Kafka cluster.
 #[derive(Parser, Debug)]
-#[command(name = "ringbolt", version, args_conflicts_with_subcommands = true)]
+#[command(name = "ringbolt", version = crate::version::LONG, args_conflicts_with_subcommands = true)]
 struct Line {
     #[command(subcommand)]
     command: Option<Command>,
@@ -67,6 +68,8 @@ enum Command {
     Produce(produce::Line),
     /// Print the records of a topic.
     Consume(consume::Line),
+    /// List, describe and abort transactions.
+    Transaction(transaction::Line),
     /// Show a node's settings, or show and change those of a running cluster.
     Config(config::Line),
     /// See where a cluster hurts, and steer it.
@@ -122,12 +125,13 @@ pub fn main() -> ExitCode {
     }
     let line = Line::parse_from(words);
     let outcome = match line.command.unwrap_or(Command::Broker(line.broker)) {
-        Command::Broker(flags) => flags.of_broker().and_then(serve),
+        Command::Broker(flags) => flags.with_directory(|flags| flags.of_broker().and_then(serve)),
         Command::Controller(flags) => flags.of_controller().and_then(serve),
         Command::Topic(line) => line.run(),
         Command::Group(line) => line.run(),
         Command::Produce(line) => line.run(),
         Command::Consume(line) => line.run(),
+        Command::Transaction(line) => line.run(),
         Command::Acl(line) => line.run(),
         Command::Quota(line) => line.run(),
         Command::User(line) => line.run(),
@@ -155,6 +159,7 @@ pub fn main() -> ExitCode {
 }
 
 fn serve(resolved: net::config::Resolved) -> Outcome {
+    _ = net::metrics::COMMIT.set(crate::version::COMMIT);
     let code = net::process::run(resolved, &crate::node::Operated);
     if code == ExitCode::SUCCESS { Ok(()) } else { Err(Exit(1).into()) }
 }

@@ -32,3 +32,4 @@ pub mod node;
 mod saved_offsets;
 pub mod systemd;
 pub mod units;
+pub mod version;

@@ -51,6 +51,9 @@ pub const GROUP_VERSION: &str = "group.version";
 /// The feature that switches share groups on (KIP-932). Level 2 adds their dead letters (KIP-1191).
 pub const SHARE_VERSION: &str = "share.version";
 
+/// The feature that switches streams groups on (KIP-1071).
+pub const STREAMS_VERSION: &str = "streams.version";
+
 /// The feature that selects the transaction protocol. From level 2, each transaction has its own
 /// epoch, and leaders add their partitions to it (KIP-890). Brokers support older clients at every
 /// level.
@@ -78,14 +81,15 @@ const fn feature(name: &'static str, min: i16, max: i16, initial: i16) -> Featur
 }
 
 /// The features of this release, by name. Levels are Kafka 4.x's: `metadata.version` 7 is 3.3-IV3,
-/// the oldest that has features at all, 25 is 4.0-IV3 and 29 is 4.2-IV1. Eligible leader replicas
+/// the oldest that has features at all, 25 is 4.0-IV3, 29 is 4.2-IV1 and 33 is 4.4's. Eligible leader replicas
 /// are tracked at every level; their feature only reports that to clients.
 pub const FEATURES: &[Feature] = &[
     feature("eligible.leader.replicas.version", 0, 1, 1),
     feature(GROUP_VERSION, 0, 1, 1),
     feature(LINK_VERSION, 0, 1, 1),
-    feature(METADATA_VERSION, 7, 29, 29),
+    feature(METADATA_VERSION, 7, 33, 33),
     feature(SHARE_VERSION, 0, 2, 2),
+    feature(STREAMS_VERSION, 0, 1, 1),
     feature(TIER_VERSION, 0, 1, 1),
     feature(TRANSACTION_VERSION, 0, 2, 2),
 ];

@@ -13,12 +13,12 @@ use super::topics::{distinct, unknown_topic};
 use super::{
     Change, ConfigChange, Controller, Edit, Refusal, Rules, Why, check_topic_name, features,
 };
-use crate::cluster::features::{GROUP_SETTINGS, NEWER_SETTINGS, SHARE_VERSION};
+use crate::cluster::features::{GROUP_SETTINGS, NEWER_SETTINGS, SHARE_VERSION, STREAMS_VERSION};
 use crate::cluster::usage::Measure;
 use crate::cluster::{
     NO_GROUP, Overrides, Topic, broker_settings, change_overrides, settings_bytes,
 };
-use crate::group::{NAME_BYTES_MAX, share};
+use crate::group::{NAME_BYTES_MAX, share, streams};
 use crate::machine::Observed;
 use crate::records::Record;
 
@@ -322,20 +322,26 @@ fn check_group(
 ) -> Result<(), Refusal> {
     let (of_shares, of_consumers): (Overrides, Overrides) =
         after.clone().into_iter().partition(|(name, _)| share::config::find(name).is_some());
+    let (of_streams, of_consumers): (Overrides, Overrides) =
+        of_consumers.into_iter().partition(|(name, _)| streams::config::find(name).is_some());
     let checked = seen.config.group_times.check_own(&of_consumers);
+    let checked = checked.and_then(|_| seen.config.streams_groups.check_own(&of_streams));
     let checked = checked.and_then(|_| seen.config.share_groups.check_own(&of_shares));
     checked.map_err(|error| Refusal::new(Why::ConfigInvalid, error.to_string()))?;
     // An older controller would refuse every later change of this group.
-    match of_shares.keys().find(|name| !before.contains_key(*name)) {
-        Some(name) if seen.hard.feature(SHARE_VERSION) == 0 => {
+    let types =
+        [(of_shares, "share", SHARE_VERSION, 2), (of_streams, "streams", STREAMS_VERSION, 1)];
+    for (settings, kind, feature, level) in types {
+        let new = settings.keys().find(|name| !before.contains_key(*name));
+        if let Some(name) = new.filter(|_| seen.hard.feature(feature) == 0) {
             let message = format!(
-                "{name} needs share groups. When all nodes run this release: kafka-features \
-                 upgrade --feature share.version=2"
+                "{name} needs {kind} groups. When all nodes run this release: kafka-features \
+                 upgrade --feature {feature}={level}"
             );
-            Err(Refusal::new(Why::ConfigInvalid, message))
+            return Err(Refusal::new(Why::ConfigInvalid, message));
         }
-        _ => Ok(()),
     }
+    Ok(())
 }
 
 /// The overrides after `change`.

@@ -92,11 +92,9 @@ pub(super) fn update(
     records: &mut Vec<Record>,
 ) -> Result<(), (String, Refusal)> {
     // Kafka's tool asks for it with each release. It means that the voters are in the log (KIP-853),
-    // as they always are here. From 4.2 on it also asks for Streams groups, which are not served. A refusal
-    // would fail the whole upgrade, so that feature stays off.
-    let ignored = [("kraft.version", 1), ("streams.version", 1)];
-    updates.retain(|update| !ignored.contains(&(&*update.name, update.level)));
-    // Release 4.2 is the newest that the tool may name here. Its share groups are part of a higher level.
+    // as they always are here.
+    updates.retain(|update| (&*update.name, update.level) != ("kraft.version", 1));
+    // The share groups of releases 4.2 and 4.3 are part of a higher level.
     updates.retain(|update| {
         let is_included = update.level == 1 && seen.hard.feature(SHARE_VERSION) > 1;
         !(update.name == SHARE_VERSION && update.kind == UpgradeKind::Upgrade && is_included)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::consumer::ConsumerConfig;
 use super::mutant::Mutant;
 use super::share::ShareConfig;
+use super::streams::StreamsConfig;
 use crate::runtime;
 
 /// Kafka's names in brackets; the defaults are Kafka's.
@@ -31,6 +32,8 @@ pub struct GroupConfig {
     pub records_bytes_max: usize,
     /// The settings of share groups.
     pub share: ShareConfig,
+    /// The settings of streams groups.
+    pub streams: StreamsConfig,
     /// The settings of groups of the consumer protocol.
     pub consumer: ConsumerConfig,
     /// A mutant, for tests that prove that they detect it. `None` everywhere else.
@@ -47,6 +50,7 @@ impl Default for GroupConfig {
             members_max: i32::MAX as usize,
             initial_rebalance_delay: Duration::from_secs(3),
             share: ShareConfig::default(),
+            streams: StreamsConfig::default(),
             offset_metadata_max: 4096,
             offsets_retention: Duration::from_secs(10_080 * 60),
             offsets_retention_check: Duration::from_secs(600),

@@ -209,9 +209,14 @@ pub(super) fn decide_heartbeat(
             Some(live) if live.phase() != Phase::Empty => upgrade(seen, soft, name, beat, out),
             _ => begin(seen, soft, name.clone(), value, beat, out),
         },
-        None => begin(seen, soft, name.into(), None, beat, out),
+        None => begin(seen, soft, name.as_str().into(), None, beat, out),
     };
     soft.topics.forget_brought();
+    if let Some((name, _)) =
+        super::streams::find(seen.hard, &name).filter(|_| out.records.len() > records)
+    {
+        out.records.splice(records..records, super::streams::StreamsGroup::tombstones(name));
+    }
     // A response without changes reveals nothing new, so it need not wait. The member must not be
     // declared dead because nothing becomes durable for a while.
     let is_quiet = out.records.len() == records

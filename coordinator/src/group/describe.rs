@@ -8,16 +8,19 @@ use super::consumer;
 use super::offsets::sweep::TOMBSTONE_BYTES;
 use super::records::{OffsetKey, Record};
 use super::request::{Described, DescribedMember, GroupFault, List, Listed};
-use super::{Group, Groups, Hard, Soft, share};
+use super::{Group, Groups, Hard, Soft, share, streams};
 use crate::machine::{Observed, Outcome};
 
 /// Kafka's name of a group that is not there.
 const DEAD: &str = "Dead";
 
-/// Describes a classic group. A group of the consumer protocol counts as missing here.
+/// Describes a classic group. A group of another type counts as missing here.
 pub(super) fn describe(hard: &Hard, soft: &Soft, name: String) -> Described {
     let found = hard.groups.get(&name);
-    let Some(group) = found.filter(|group| matches!(group, Group::Classic(_))) else {
+    let is_classic = |group: &Group<'_>| {
+        matches!(group, Group::Classic(_)) && streams::find(hard, &name).is_none()
+    };
+    let Some(group) = found.filter(is_classic) else {
         let fault = match found {
             Some(_) => Some(GroupFault::OtherType),
             None if hard.shares.contains_key(&*name) => Some(GroupFault::OtherType),
@@ -70,8 +73,12 @@ pub(super) fn list(hard: &Hard, soft: &Soft, asked: &List) -> Vec<Listed> {
         names.is_empty() || names.iter().any(|one| one.eq_ignore_ascii_case(name))
     };
     let listed = hard.groups.iter().filter_map(|(name, group)| {
-        let (state, protocol_type) = standing(group, soft.live.get(name));
-        let group_type = group.type_name();
+        let ((state, protocol_type), group_type) = match streams::find(hard, name) {
+            Some((_, it)) => {
+                ((it.state_name(soft.streams.get(name)), streams::TYPE_NAME), streams::TYPE_NAME)
+            }
+            None => (standing(group, soft.live.get(name)), group.type_name()),
+        };
         (among(&asked.states, state) && among(&asked.types, group_type)).then(|| Listed {
             group: name.to_string(),
             protocol_type: protocol_type.into(),
@@ -99,7 +106,8 @@ pub(super) fn delete(
         Group::Classic(_) => soft.live.get(name).is_some_and(|live| live.phase() != Phase::Empty),
         Group::Consumer(group) => group.members().len() > 0,
     };
-    if is_used {
+    let of_streams = hard.streams.get_key_value(name);
+    if is_used || of_streams.is_some_and(|(_, it)| !it.members.is_empty()) {
         return Err(GroupFault::NonEmptyGroup);
     }
     // A client that was given an id and has not come yet has to ask anew.
@@ -119,8 +127,12 @@ pub(super) fn delete(
         Group::Classic(_) => Vec::new(),
         Group::Consumer(group) => group.tombstones(),
     };
-    let bytes = changes.len().max(1) * (name.len() + TOMBSTONE_BYTES);
+    let more = Vec::from_iter(
+        of_streams.into_iter().flat_map(|it| streams::StreamsGroup::tombstones(it.0)),
+    );
+    let bytes = (changes.len().max(1) + more.len()) * (name.len() + TOMBSTONE_BYTES);
     *room = room.checked_sub(bytes).ok_or(GroupFault::AnswerFull)?;
+    records.extend(more);
     match group {
         Group::Classic(_) => records.push(Record::Classic(name.into(), None)),
         Group::Consumer(_) => {

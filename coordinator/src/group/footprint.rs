@@ -73,7 +73,8 @@ impl Footprint for Groups {
             };
             let (count, strings) = hard.offsets.size_of(name);
             let offsets = count * (OFFSET_BYTES + name_per_offset(name)) + strings;
-            (&**name, listed(name) + own + offsets)
+            let streams = hard.streams.get(name).map_or(0, |it| it.bytes(soft.streams.get(name)));
+            (&**name, listed(name) + own + streams + offsets)
         });
         let pending = hard.pending.sizes(from);
         let shares = hard.shares.range::<str, _>((from, Bound::Unbounded));
@@ -93,6 +94,7 @@ impl Footprint for Groups {
         let new = |name: &str| if hard.groups.contains(name) { 0 } else { listed(name) };
         match request {
             Request::Share(it) => it.growth(hard),
+            Request::Streams(it) => it.growth(hard, soft),
             Request::Join(it) => {
                 let has_trees = consumers::find(hard, &it.group).is_some()
                     || soft.live.get(&*it.group).is_some_and(has_members);

@@ -17,7 +17,7 @@ use engine::ids::{LeaderEpoch, TopicId};
 use engine::time::Timestamp;
 
 use super::consumer::bytes::BytesError;
-use super::{consumer, share};
+use super::{consumer, share, streams};
 use crate::machine::Stored;
 
 pub mod bytes;
@@ -35,6 +35,8 @@ pub enum Record {
     Consumer(consumer::Record),
     /// A record of a share group.
     Share(share::records::Record),
+    /// A record of a streams group.
+    Streams(streams::records::Record),
     /// Something of a key type that this broker does not know. Never written.
     Unknown(i16),
 }
@@ -295,6 +297,10 @@ impl Stored for Record {
                 let (key, value) = record.store();
                 (Some(key), value)
             }
+            Record::Streams(record) => {
+                let (key, value) = record.store();
+                (Some(key), value)
+            }
             Record::Unknown(kind) => (Some(kind.to_be_bytes().into()), None),
         }
     }
@@ -312,6 +318,9 @@ impl Stored for Record {
             }
             _ if share::records::Record::knows(kind) => {
                 Record::Share(share::records::Record::load(whole, value)?)
+            }
+            _ if streams::records::Record::knows(kind) => {
+                Record::Streams(streams::records::Record::load(whole, value)?)
             }
             _ if consumer::Record::knows(kind) => {
                 Record::Consumer(consumer::Record::load(whole, value)?)

@@ -11,7 +11,7 @@ use engine::time::Timestamp;
 use super::consumer::heartbeat::HeartbeatReply;
 use super::consumer::topics::{Matches, View};
 use super::consumer::{self, Fault};
-use super::share;
+use super::{share, streams};
 
 /// One request to the groups of one partition of the internal topic.
 #[derive(Clone, Debug)]
@@ -36,6 +36,8 @@ pub enum Request {
     DescribeConsumers(Vec<String>),
     /// A request about a share group.
     Share(Box<share::Request>),
+    /// A request about a streams group.
+    Streams(Box<streams::Request>),
     /// DescribeGroups.
     Describe(Vec<String>),
     /// ListGroups.
@@ -78,6 +80,8 @@ pub enum Reply {
     ConsumersDescribed(Vec<(String, Result<consumer::describe::Described, GroupFault>)>),
     /// To [`Request::Share`].
     Share(Result<share::Reply, share::Fault>),
+    /// To [`Request::Streams`].
+    Streams(Result<streams::Reply, streams::Fault>),
     /// To [`Request::Describe`], group by group as asked.
     Described(Vec<Described>),
     /// To [`Request::List`].
@@ -490,7 +494,7 @@ pub struct DeleteOffsets {
 pub struct List {
     /// Only in these states, by Kafka's names in any case; empty: all.
     pub states: Vec<String>,
-    /// Only of these types ("classic", "consumer", "share"), in any case; empty: all.
+    /// Only of these types ("classic", "consumer", "share", "streams"), in any case; empty: all.
     pub types: Vec<String>,
 }
 

@@ -19,6 +19,8 @@ pub enum Alarm {
     ShareSession(Rc<str>, Rc<str>),
     /// Share groups may have state of deleted topics.
     ShareSweep,
+    /// A streams group's member is out of time: group and member.
+    StreamsMember(Rc<str>, Rc<str>),
 }
 
 /// All pending alarms of groups.

@@ -442,7 +442,7 @@ fn groups_have_settings_of_their_own() {
     );
     assert_eq!(c.alter_group("g", set(session, "60000")), Ok(()), "at its limit");
     for (group, change, expected) in [
-        ("g", set("streams.session.timeout.ms", "45000"), Why::ConfigInvalid),
+        ("g", set("streams.session.timeout.ms", "44999"), Why::ConfigInvalid),
         ("g", set("share.session.timeout.ms", "44999"), Why::ConfigInvalid),
         ("g", set("retention.ms", "1"), Why::ConfigInvalid),
         ("g", set(session, "x"), Why::ConfigInvalid),

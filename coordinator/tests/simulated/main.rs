@@ -23,6 +23,8 @@ mod runtime;
 mod share_cases;
 mod share_groups;
 mod simulation;
+mod streams_cases;
+mod streams_groups;
 mod sweeps;
 mod transaction_cases;
 mod transactions;

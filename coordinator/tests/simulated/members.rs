@@ -336,7 +336,7 @@ fn a_minimum_that_is_lowered_ends_eligibility() {
 #[test]
 fn features_change_together_or_not_at_all() {
     let mut c = Alone::with_brokers(1);
-    assert_eq!(c.cluster.feature(METADATA_VERSION), 29);
+    assert_eq!(c.cluster.feature(METADATA_VERSION), 33);
     let one = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
     let update = |c: &mut Alone, updates: Vec<FeatureUpdate>| {
         let Reply::UpdatedFeatures(updated) =
@@ -374,10 +374,8 @@ fn features_change_together_or_not_at_all() {
     );
     assert_eq!(c.cluster.feature("eligible.leader.replicas.version"), 0);
     // `kafka-features upgrade --release-version` asks for it.
-    for name in ["kraft.version", "streams.version"] {
-        assert_eq!(update(&mut c, vec![one(name, 1, Upgrade)]), Ok(()));
-        assert_eq!(c.cluster.feature(name), 0, "a broker would have to support it");
-    }
+    assert_eq!(update(&mut c, vec![one("kraft.version", 1, Upgrade)]), Ok(()));
+    assert_eq!(c.cluster.feature("kraft.version"), 0, "a broker would have to support it");
     assert_eq!(update(&mut c, vec![one("share.version", 1, Upgrade)]), Ok(()));
     assert_eq!(c.cluster.feature("share.version"), 2, "an upgrade lowers nothing");
     let mut old = registration(2);
@@ -406,6 +404,9 @@ fn records_of_a_newer_kind_wait_for_their_metadata_version() {
     let limit = ("share.delivery.count.limit".to_string(), Some("3".to_string()));
     let refused = c.alter_group("g", Change::Replace(vec![limit])).unwrap_err();
     assert!(refused.message.contains("share.version"), "{refused}");
+    let standbys = ("streams.num.standby.replicas".to_string(), Some("1".to_string()));
+    let refused = c.alter_group("g", Change::Replace(vec![standbys])).unwrap_err();
+    assert!(refused.message.contains("streams.version"), "{refused}");
 }
 
 /// An older broker would ignore an empty policy, and delete records by their age.

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use coordinator::cluster::Partition;
 use coordinator::cluster::{Broker, Endpoint};
 pub(crate) use coordinator::controller::is_internal;
-use coordinator::controller::{Refusal, TOPIC_NAME_BYTES_MAX};
+use coordinator::controller::{Refusal, Reply, Request, TOPIC_NAME_BYTES_MAX};
 use coordinator::image::Image;
 use engine::ids::{PartitionIndex, TopicPartition};
 
 use super::context::RequestContext;
+use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::partitions::Unavailable;
 use crate::broker::query::{Query, QueryResult};
@@ -107,6 +108,20 @@ pub(super) fn admit<T, K: Ord>(
         .filter(|topic| checked.entry(key(topic)).or_insert_with(|| check(topic)).is_ok())
         .collect();
     (admitted, checked.into_iter().filter_map(|(key, result)| Some((key, result.err()?))).collect())
+}
+
+/// The error and its message when the controller has not decided.
+pub(crate) type Undecided = (ErrorCode, String);
+
+/// A broker's way to have the controller decide, within so many milliseconds.
+pub(super) fn through<E: NetEnv>(
+    shard: &Shard<E>,
+) -> impl AsyncFnOnce(Request, i32) -> Result<Reply, Undecided> {
+    async |request, millis| {
+        ask_controller(shard, request, millis)
+            .await
+            .map_err(|why| (errors::of_no_reply(why), why.to_string()))
+    }
 }
 
 /// Charges new partitions to the client's quota (KIP-599), unless the controller will refuse their

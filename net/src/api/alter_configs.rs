@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use coordinator::cluster::acl::Operation;
-use coordinator::cluster::{NO_GROUP, broker_settings};
+use coordinator::cluster::{NO_GROUP, Overrides, broker_settings};
 use coordinator::controller::{Change, ConfigChange, Edit, Refusal, Reply, Request};
 use engine::config::Kind;
 use engine::ids::BrokerId;
@@ -17,8 +17,8 @@ use super::context::RequestContext;
 use super::describe_configs::authorize;
 use super::loggers;
 use crate::broker::decide::ask_controller;
-use crate::broker::errors;
 use crate::broker::shard::Shard;
+use crate::broker::{errors, key_stores};
 use crate::config::{connections, dynamic};
 use crate::env::NetEnv;
 use crate::wire::alter_configs::{
@@ -34,8 +34,8 @@ use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 const DECISION_WAIT_MS: i32 = 30_000;
 
 /// The advice for an operator who wants to change TLS or SASL settings, as Kafka allows.
-const RELOADED: &str = ". Keystores, truststores and JWKS are reloaded when their files change: \
-                        replace the files. Other TLS and SASL settings need a restart.";
+const RELOADED: &str = ". A broker's listener.name.LISTENER.ssl.keystore and .truststore may get another \
+                        location, password or type. Other TLS and SASL settings need a restart.";
 
 /// Why a change to a resource is refused.
 type Refused = (ErrorCode, String);
@@ -131,7 +131,14 @@ async fn alter<'a, E: NetEnv>(
             }))
         } else {
             let allowed = authorize(context, Operation::AlterConfigs, kind, name);
-            match allowed.and(one.change).and_then(|change| to_decide(shard, kind, name, change)) {
+            let mut change =
+                allowed.and(one.change).and_then(|change| to_decide(shard, kind, name, change));
+            if let Ok(wanted) = &change
+                && kind == RESOURCE_BROKER
+            {
+                change = check_stores(shard, name, &wanted.change).await.and(change);
+            }
+            match change {
                 Ok(change) => {
                     if !validate_only {
                         audit(context, name, &change.change);
@@ -222,6 +229,42 @@ fn to_decide<E: NetEnv>(
     }
 }
 
+/// Loads the key stores and trust stores that a change of the broker `name` would leave.
+async fn check_stores<E: NetEnv>(
+    shard: &Shard<E>,
+    name: &str,
+    change: &Change,
+) -> Result<(), Refused> {
+    let before = if name.is_empty() { Overrides::new() } else { shard.dynamic().own.clone() };
+    let mut after = before.clone();
+    match change {
+        Change::Replace(values) => {
+            after = values
+                .iter()
+                .filter_map(|(name, text)| Some((name.clone(), text.clone()?)))
+                .collect()
+        }
+        Change::Edit(edits) => edits.iter().for_each(|(name, edit)| match edit {
+            Edit::Set(Some(text)) => _ = after.insert(name.clone(), text.clone()),
+            _ => _ = after.remove(name),
+        }),
+    }
+    if security::stores::among(&after) == security::stores::among(&before) {
+        return Ok(());
+    } else if name.is_empty() {
+        return Err((
+            ErrorCode::InvalidRequest,
+            "Key stores and trust stores are set for one broker at a time.".into(),
+        ));
+    }
+    let options = shard.options.clone();
+    shard
+        .env()
+        .apart(move || key_stores::check(&options, &after))
+        .await
+        .map_err(|why| (ErrorCode::InvalidRequest, why))
+}
+
 /// The broker that `name` refers to: this one, or `None` for all brokers.
 fn broker_of(me: BrokerId, name: &str) -> Result<Option<BrokerId>, Refused> {
     let invalid = |message| Err((ErrorCode::InvalidRequest, message));
@@ -252,7 +295,9 @@ fn without_unchanged_stores<E: NetEnv>(
         shown?.value.as_deref()
     };
     let is_unchanged = |name: &str, text: &Option<String>| {
-        let general = OF_STORES.into_iter().find(|general| name.ends_with(general));
+        // Once a store has been replaced, its first value is a change again.
+        let is_replaced = shard.dynamic().own.contains_key(name);
+        let general = OF_STORES.into_iter().find(|general| name.ends_with(general) && !is_replaced);
         let value = general.and_then(|general| present(name).or(present(general)));
         broker.is_some() && value.is_some() && value == text.as_deref().map(str::trim)
     };

@@ -52,7 +52,7 @@ pub fn api_versions<E: NetEnv>(
 
 /// Adds the features that this release supports and those that the cluster has finalized (KIP-584).
 /// Versions before 3 have no field for them.
-fn with_features<'i>(
+pub(crate) fn with_features<'i>(
     response: ApiVersionsResponse<'i>,
     version: i16,
     image: &'i Image,

@@ -178,7 +178,7 @@ impl RequestContext<'_> {
     }
 
     /// The same if the client has asked for them. Those of the cluster need the right to describe it.
-    pub(super) fn operations_if(&self, is_asked: bool, resource: Resource<'_>) -> i32 {
+    pub(crate) fn operations_if(&self, is_asked: bool, resource: Resource<'_>) -> i32 {
         match resource {
             _ if !is_asked => OPERATIONS_UNKNOWN,
             Resource::Cluster if !self.may(Operation::Describe, resource) => 0,

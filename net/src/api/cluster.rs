@@ -8,8 +8,6 @@ use engine::ids::BrokerId;
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::decide::ask_controller;
-use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::describe_cluster::{
@@ -32,7 +30,7 @@ pub fn describe_cluster<E: NetEnv>(
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
     let request = DescribeClusterRequest::decode(&mut body, context.version)?;
-    if let Some((error_code, message)) = of_endpoint_type(request.endpoint_type) {
+    if let Some((error_code, message)) = check_endpoint_type(request.endpoint_type, BROKERS) {
         return Ok(context.encode(&DescribeClusterResponse {
             error_code,
             error_message: Some(Cow::Owned(message)),
@@ -70,7 +68,16 @@ const DECISION_WAIT_MS: i32 = 60_000;
 pub async fn unregister_broker<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
+    body: Reader<'_>,
+) -> Result<Encoded, DecodeError> {
+    unregister(context, body, admin::through(shard)).await
+}
+
+/// The same on a node that has the controller `decide`, within so many milliseconds.
+pub(crate) async fn unregister(
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
+    decide: impl AsyncFnOnce(Request, i32) -> Result<Reply, admin::Undecided>,
 ) -> Result<Encoded, DecodeError> {
     let request = UnregisterBrokerRequest::decode(&mut body, context.version)?;
     if let Err(error_code) = context.authorize(Operation::Alter, Resource::Cluster) {
@@ -78,25 +85,27 @@ pub async fn unregister_broker<E: NetEnv>(
     }
     context.audit(format_args!("unregister broker {}", request.broker_id));
     let decision = Request::UnregisterBroker { broker: BrokerId(request.broker_id) };
-    let (error_code, error_message) = match ask_controller(shard, decision, DECISION_WAIT_MS).await
-    {
+    let (error_code, error_message) = match decide(decision, DECISION_WAIT_MS).await {
         Ok(Reply::UnregisteredBroker(decided)) => admin::outcome(decided),
         Ok(_) => unreachable!("a reply is of its request's kind"),
-        Err(why) => (errors::of_no_reply(why), Some(Cow::Owned(why.to_string()))),
+        Err((code, message)) => (code, Some(Cow::Owned(message))),
     };
     let response = UnregisterBrokerResponse { error_code, error_message, ..Default::default() };
     Ok(context.encode(&response))
 }
 
-/// The error for the requested endpoint type, if any. Only brokers listen here.
-fn of_endpoint_type(endpoint_type: i8) -> Option<(ErrorCode, String)> {
+/// The error for the requested endpoint type, if any, on a listener of the type `own`.
+pub(crate) fn check_endpoint_type(endpoint_type: i8, own: i8) -> Option<(ErrorCode, String)> {
+    let name = |kind| if kind == BROKERS { "BROKER" } else { "CONTROLLER" };
     match endpoint_type {
-        BROKERS => None,
-        CONTROLLERS => Some((
+        _ if endpoint_type == own => None,
+        BROKERS | CONTROLLERS => Some((
             ErrorCode::MismatchedEndpointType,
-            "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of \
-             type CONTROLLER"
-                .to_owned(),
+            format!(
+                "The request was sent to an endpoint of type {}, but we wanted an endpoint of type {}",
+                name(own),
+                name(endpoint_type)
+            ),
         )),
         other => {
             Some((ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {other}")))

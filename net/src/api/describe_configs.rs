@@ -6,12 +6,14 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
 
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::{Overrides, Topic};
 use coordinator::controller::check_topic_name;
 use coordinator::group::consumer::times::{self, Own};
-use coordinator::group::share;
+use coordinator::group::{share, streams};
+use coordinator::image::Image;
 use engine::config::{Kind, SETTINGS, Setting, Valid};
 
 use super::context::RequestContext;
@@ -75,17 +77,29 @@ impl QueryResult {
     }
 }
 
+/// The places where a node finds settings.
+#[derive(Clone, Copy)]
+pub(crate) struct Sources<'s> {
+    pub options: &'s Options,
+    pub image: &'s Image,
+    pub dynamic: &'s Dynamic,
+}
+
 /// All settings of a topic, in the order of their names.
 pub fn of_topic<E: NetEnv>(shard: &Shard<E>, topic: &Topic) -> impl Iterator<Item = QueryResult> {
+    topic_settings(&shard.options().settings, &shard.dynamic(), topic).into_iter()
+}
+
+fn topic_settings(shown: &[Shown], dynamic: &Dynamic, topic: &Topic) -> Vec<QueryResult> {
     let overrides = topic_config::overrides(topic);
-    let (shown, dynamic) = (&shard.options().settings, shard.dynamic());
-    SETTINGS.iter().map(move |setting| {
+    let each = SETTINGS.iter().map(|setting| {
         let own = match setting.valid {
             Valid::Replicas => topic.overrides.get(setting.name).cloned(),
             _ => overrides.text(setting.name),
         };
-        told(setting, own, &dynamic, shown)
-    })
+        told(setting, own, dynamic, shown)
+    });
+    each.collect()
 }
 
 /// One setting of a topic (Kafka's `ConfigHelper.createTopicConfigEntry`).
@@ -134,7 +148,11 @@ fn given(dynamic: &Dynamic, name: &'static str) -> impl Iterator<Item = Origin> 
         (dynamic.all.get(name), SOURCE_DYNAMIC_DEFAULT_BROKER),
     ];
     let origin = |(value, source): (Option<&String>, i8)| {
-        Some(Origin { name, value: Some(value?.clone()), source })
+        Some(Origin {
+            name,
+            value: Some(value?.clone()).filter(|_| !trust::is_secret(name)),
+            source,
+        })
     };
     places.map(origin).into_iter().flatten()
 }
@@ -142,9 +160,10 @@ fn given(dynamic: &Dynamic, name: &'static str) -> impl Iterator<Item = Origin> 
 /// All settings of a group, which need not exist. Returns the values as they were set, even if this
 /// broker's bounds are narrower by now (Kafka's `ConfigHelper.createGroupConfigEntry`).
 pub fn of_group<E: NetEnv>(shard: &Shard<E>, group: &str) -> Vec<QueryResult> {
-    let options = shard.options();
-    let image = shard.image();
-    let overrides = image.group_overrides(group);
+    group_settings(shard.options(), shard.image().group_overrides(group))
+}
+
+fn group_settings(options: &Options, overrides: Option<&Overrides>) -> Vec<QueryResult> {
     let own = overrides.map(Own::of).unwrap_or_default();
     let times = own.over(&options.broker.groups.consumer.times.usual);
     let told = |setting: &'static times::Setting| {
@@ -173,7 +192,41 @@ pub fn of_group<E: NetEnv>(shard: &Shard<E>, group: &str) -> Vec<QueryResult> {
         }
     };
     let of_shares = share::config::SETTINGS.iter().map(|it| of_share_group(options, overrides, it));
-    times::SETTINGS.iter().map(told).chain(of_shares).collect()
+    let of_streams =
+        streams::config::SETTINGS.iter().map(|it| of_streams_group(options, overrides, it));
+    times::SETTINGS.iter().map(told).chain(of_shares).chain(of_streams).collect()
+}
+
+fn of_streams_group(
+    options: &Options,
+    overrides: Option<&Overrides>,
+    setting: &'static streams::config::Setting,
+) -> QueryResult {
+    let origin = |name, value: String, source| Origin { name, value: Some(value), source };
+    let of_broker = |config, source| {
+        origin(setting.of_broker[0], (setting.bounds)(config).default.to_string(), source)
+    };
+    let own = overrides.and_then(|all| all.get(setting.name));
+    let mut origins =
+        Vec::from_iter(own.map(|it| origin(setting.name, it.trim().into(), SOURCE_GROUP)));
+    if options
+        .settings
+        .iter()
+        .any(|it| it.name == setting.of_broker[0] && it.source != Source::Default)
+    {
+        origins.push(of_broker(&options.broker.groups.streams, SOURCE_STATIC_BROKER));
+    }
+    let defaults = Default::default();
+    origins.push(of_broker(&defaults, SOURCE_DEFAULT));
+    let (value, documentation) = (origins[0].value.clone(), setting.sentence);
+    QueryResult {
+        name: setting.name,
+        value,
+        origins,
+        kind: Kind::Int,
+        documentation,
+        read_only: false,
+    }
 }
 
 fn of_share_group(
@@ -204,21 +257,33 @@ fn of_share_group(
 }
 
 /// All settings of this broker, including those that were only set dynamically.
-fn of_this_broker<E: NetEnv>(shard: &Shard<E>) -> Vec<QueryResult> {
-    let (settings, dynamic) = (&shard.options().settings, shard.dynamic());
+fn of_this_broker(settings: &[Shown], dynamic: &Dynamic) -> Vec<QueryResult> {
     let is_new = |name: &&String| !settings.iter().any(|shown| shown.name == **name);
     let names: BTreeSet<&String> =
         dynamic.own.keys().chain(dynamic.all.keys()).filter(is_new).collect();
-    let more = names.into_iter().filter_map(|name| only_dynamic(&dynamic, name));
-    settings.iter().map(|shown| of_broker(shown, &dynamic)).chain(more).collect()
+    let more = names.into_iter().filter_map(|name| only_dynamic(dynamic, name));
+    settings.iter().map(|shown| of_broker(shown, dynamic)).chain(more).collect()
+}
+
+/// The name of a store's setting, for as long as the process lives. A broker accepts only those of its own listeners.
+fn intern(name: &str) -> &'static str {
+    static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+    let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+    if !names.contains(name) {
+        names.insert(name.to_owned().leak());
+    }
+    names.get(name).expect("it was just inserted")
 }
 
 /// A setting that can only be set dynamically.
 fn only_dynamic(dynamic: &Dynamic, name: &str) -> Option<QueryResult> {
-    let row = dynamic::row(name)?;
-    let origins: Vec<Origin> = given(dynamic, row.name).collect();
+    let (name, row) = match security::stores::split(name) {
+        Some((_, general)) => (intern(name), trust::rows().find(|row| row.name == general)?),
+        None => dynamic::row(name).map(|row| (row.name, row))?,
+    };
+    let origins: Vec<Origin> = given(dynamic, name).collect();
     Some(QueryResult {
-        name: row.name,
+        name,
         value: origins.first()?.value.clone(),
         origins,
         kind: row.values.kind(),
@@ -228,9 +293,8 @@ fn only_dynamic(dynamic: &Dynamic, name: &str) -> Option<QueryResult> {
 }
 
 /// The dynamic settings for all brokers.
-fn of_all_brokers<E: NetEnv>(shard: &Shard<E>) -> Vec<QueryResult> {
-    let (settings, dynamic) = (&shard.options().settings, shard.dynamic());
-    let all = Dynamic { own: Overrides::new(), ..Dynamic::clone(&dynamic) };
+fn of_all_brokers(settings: &[Shown], dynamic: &Dynamic) -> Vec<QueryResult> {
+    let all = Dynamic { own: Overrides::new(), ..dynamic.clone() };
     let each = all.all.keys().filter_map(|name| {
         let shown = settings.iter().find(|shown| shown.name == name);
         let mut told = match shown {
@@ -288,49 +352,74 @@ pub async fn describe_configs<E: NetEnv>(
         true => Some(shard.describing(context.tenant()).await),
         false => None,
     };
-    let (mut left, mut seen) = (Some(ANSWER_BYTES_MAX), BTreeSet::new());
-    let too_large = || {
-        let message = "The response would be too large; ask for fewer resources at once.";
-        (ErrorCode::InvalidRequest, message.to_owned())
-    };
-    let mut results = Vec::with_capacity(request.resources.len());
+    let (mut describer, mut results) =
+        (Describer::default(), Vec::with_capacity(request.resources.len()));
     for resource in request.resources.iter() {
-        let (kind, name) = (resource.resource_type, resource.resource_name);
-        let allowed = authorize(context, Operation::DescribeConfigs, kind, name);
-        let found = allowed.and_then(|()| {
-            let room = left.ok_or_else(too_large)?;
-            let wanted = wanted(&resource);
-            let entries: Vec<Entry<'_>> = match kind {
-                RESOURCE_BROKER_LOGGER => {
-                    loggers::describe(shard.options().me, name, wanted.as_ref())?
-                }
-                _ => find(shard, &resource)?
-                    .into_iter()
-                    .filter(|told| wanted.as_ref().is_none_or(|wanted| wanted.contains(told.name)))
-                    .map(|told| entry(told, &request))
-                    .collect(),
-            };
-            let least = if seen.insert((kind, name)) { 0 } else { ANSWER_BYTES_MAX / REPEATS_MAX };
-            left = room.checked_sub(least.max(entries.iter().map(bytes_of).sum()));
-            left.map(|_| entries).ok_or_else(too_large)
-        });
-        let of = ResponseResource {
-            // Kafka has no null here.
-            error_message: Some(Cow::Borrowed("")),
-            resource_type: resource.resource_type,
-            resource_name: Cow::Borrowed(resource.resource_name),
-            ..Default::default()
-        };
-        results.push(match found {
-            Ok(entries) => ResponseResource { configs: entries.into(), ..of },
-            Err((error_code, message)) => {
-                ResponseResource { error_code, error_message: Some(Cow::Owned(message)), ..of }
-            }
+        results.push({
+            let (options, image, dynamic) = (shard.options(), &shard.image(), &shard.dynamic());
+            describer.describe(Sources { options, image, dynamic }, context, &request, resource)
         });
         shard.env().turn().await;
     }
     let results = results.into();
     Ok(context.encode(&DescribeConfigsResponse { results, ..Default::default() }))
+}
+
+/// Describes the resources of one request, until its response is full.
+#[derive(Default)]
+pub(crate) struct Describer<'a> {
+    bytes: usize,
+    seen: BTreeSet<(i8, &'a str)>,
+}
+
+impl<'a> Describer<'a> {
+    pub fn describe(
+        &mut self,
+        sources: Sources<'_>,
+        context: RequestContext<'_>,
+        request: &DescribeConfigsRequest<'_>,
+        resource: RequestResource<'a>,
+    ) -> ResponseResource<'a> {
+        let check_room = |bytes| {
+            let message = "The response would be too large; ask for fewer resources at once.";
+            (bytes <= ANSWER_BYTES_MAX)
+                .then_some(())
+                .ok_or_else(|| (ErrorCode::InvalidRequest, message.to_owned()))
+        };
+        let (kind, name) = (resource.resource_type, resource.resource_name);
+        let allowed = authorize(context, Operation::DescribeConfigs, kind, name);
+        let found = allowed.and_then(|()| {
+            check_room(self.bytes)?;
+            let wanted = wanted(&resource);
+            let entries: Vec<Entry<'_>> = match kind {
+                RESOURCE_BROKER_LOGGER => {
+                    loggers::describe(sources.options.me, name, wanted.as_ref())?
+                }
+                _ => find(sources, &resource)?
+                    .into_iter()
+                    .filter(|told| wanted.as_ref().is_none_or(|wanted| wanted.contains(told.name)))
+                    .map(|told| entry(told, request))
+                    .collect(),
+            };
+            let least =
+                if self.seen.insert((kind, name)) { 0 } else { ANSWER_BYTES_MAX / REPEATS_MAX };
+            self.bytes += least.max(entries.iter().map(bytes_of).sum());
+            check_room(self.bytes).map(|()| entries)
+        });
+        let of = ResponseResource {
+            // Kafka has no null here.
+            error_message: Some(Cow::Borrowed("")),
+            resource_type: kind,
+            resource_name: Cow::Borrowed(name),
+            ..Default::default()
+        };
+        match found {
+            Ok(entries) => ResponseResource { configs: entries.into(), ..of },
+            Err((error_code, message)) => {
+                ResponseResource { error_code, error_message: Some(Cow::Owned(message)), ..of }
+            }
+        }
+    }
 }
 
 /// Checks an operation on the settings of a resource. Those of neither a topic nor a group belong to
@@ -351,8 +440,8 @@ pub(super) fn authorize(
         .map_err(|code| (code, "Authorization failed.".to_owned()))
 }
 
-fn find<E: NetEnv>(
-    shard: &Shard<E>,
+fn find(
+    Sources { options, image, dynamic }: Sources<'_>,
     resource: &RequestResource<'_>,
 ) -> Result<Vec<QueryResult>, (ErrorCode, String)> {
     let name = resource.resource_name;
@@ -361,18 +450,18 @@ fn find<E: NetEnv>(
         RESOURCE_TOPIC => {
             check_topic_name(name)
                 .map_err(|refusal| (errors::of_refusal(refusal.why), refusal.message))?;
-            match shard.image().topic(name) {
-                Some(topic) => Ok(of_topic(shard, topic).collect()),
+            match image.topic(name) {
+                Some(topic) => Ok(topic_settings(&options.settings, dynamic, topic)),
                 None => Err((ErrorCode::UnknownTopicOrPartition, String::new())),
             }
         }
         RESOURCE_GROUP if name.is_empty() => invalid("Group name must not be empty".to_owned()),
-        RESOURCE_GROUP => Ok(of_group(shard, name)),
-        RESOURCE_BROKER if name.is_empty() => Ok(of_all_brokers(shard)),
+        RESOURCE_GROUP => Ok(group_settings(options, image.group_overrides(name))),
+        RESOURCE_BROKER if name.is_empty() => Ok(of_all_brokers(&options.settings, dynamic)),
         RESOURCE_BROKER => {
-            let me = shard.options().me;
+            let me = options.me;
             match name.parse::<i32>() {
-                Ok(id) if id == me.0 => Ok(of_this_broker(shard)),
+                Ok(id) if id == me.0 => Ok(of_this_broker(&options.settings, dynamic)),
                 Ok(_) => invalid(format!(
                     "Unexpected broker id, expected {me} or empty string, but received {name}"
                 )),

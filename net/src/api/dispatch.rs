@@ -8,7 +8,7 @@ use super::{
     credentials, delegation_tokens, describe_configs, describe_groups, describe_topics,
     elect_leaders, features, find_coordinator, group_offsets, groups, health, links, log_dirs,
     metadata, offsets, producers, quorum, reassignments, restore, share_fetch, share_groups,
-    share_offsets, share_peers, topics, transactions, txn_offsets,
+    share_offsets, share_peers, streams_groups, topics, transactions, txn_offsets,
 };
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -81,6 +81,8 @@ pub async fn dispatch<E: NetEnv>(
         76 => share_groups::heartbeat(shard, context, body).await,
         77 => share_groups::describe(shard, context, body).await,
         79 => share_fetch::acknowledge(shard, context, body).await,
+        88 => Box::pin(streams_groups::heartbeat(shard, context, body)).await,
+        89 => Box::pin(streams_groups::describe(shard, context, body)).await,
         90 => share_offsets::describe(shard, context, body).await,
         91 => share_offsets::alter(shard, context, body).await,
         92 => share_offsets::delete(shard, context, body).await,

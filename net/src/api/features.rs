@@ -7,7 +7,6 @@ use coordinator::controller::{FeatureUpdate, Refusal, Reply, Request, UpgradeKin
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -22,7 +21,16 @@ use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 pub async fn update_features<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
+    body: Reader<'_>,
+) -> Result<Encoded, DecodeError> {
+    update(context, body, admin::through(shard)).await
+}
+
+/// The same on a node that has the controller `decide`, within so many milliseconds.
+pub(crate) async fn update(
+    context: RequestContext<'_>,
     mut body: Reader<'_>,
+    decide: impl AsyncFnOnce(Request, i32) -> Result<Reply, admin::Undecided>,
 ) -> Result<Encoded, DecodeError> {
     let request = UpdateFeaturesRequest::decode(&mut body, context.version)?;
     if let Err(error_code) = context.authorize(Operation::Alter, Resource::Cluster) {
@@ -49,7 +57,7 @@ pub async fn update_features<E: NetEnv>(
         context.audit(format_args!("{updates:?}"));
     }
     let decision = Request::UpdateFeatures { updates, validate_only: request.validate_only };
-    let response = match ask_controller(shard, decision, request.timeout_ms).await {
+    let response = match decide(decision, request.timeout_ms).await {
         Ok(Reply::UpdatedFeatures(Ok(()))) => {
             let each = request.feature_updates.iter().map(|update| FeatureResult {
                 feature: Cow::Borrowed(update.feature),
@@ -61,9 +69,9 @@ pub async fn update_features<E: NetEnv>(
             blamed(errors::of_refusal(why), &message)
         }
         Ok(_) => unreachable!("a reply is of its request's kind"),
-        Err(why) => UpdateFeaturesResponse {
-            error_code: errors::of_no_reply(why),
-            error_message: Some(Cow::Owned(why.to_string())),
+        Err((error_code, message)) => UpdateFeaturesResponse {
+            error_code,
+            error_message: Some(Cow::Owned(message)),
             ..Default::default()
         },
     };

@@ -60,6 +60,8 @@ pub fn describe<E: NetEnv>(
             .map(|it| BucketFault { cause: it.cause.name().into(), message: it.message.into() })
             .collect(),
         tiers: tiers.collect(),
+        version: env!("CARGO_PKG_VERSION").into(),
+        commit: crate::metrics::COMMIT.get().copied().unwrap_or_default().into(),
     }))
 }
 

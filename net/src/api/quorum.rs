@@ -268,7 +268,7 @@ fn nodes(status: &Status) -> Vec<Node<'static>> {
 }
 
 /// A listener from its `host:port`.
-fn listener(endpoint: &str) -> Option<Listener<'static>> {
+pub(crate) fn listener(endpoint: &str) -> Option<Listener<'static>> {
     let (host, port) = endpoint.rsplit_once(':')?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Some(Listener {

@@ -37,6 +37,7 @@ pub mod forwarded;
 pub(crate) mod handover;
 mod image;
 pub mod isr;
+pub(crate) mod key_stores;
 pub mod mesh;
 mod queries;
 pub(crate) mod ready_set;

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
-use coordinator::cluster::features::FEATURES;
 use coordinator::controller::{Report, Request};
 use coordinator::journal;
 use coordinator::metadata::Metadata;
@@ -30,13 +29,12 @@ use security::Connector;
 
 use crate::api::context::{Client, Policy, RequestContext, Role};
 use crate::api::credentials::Stored;
-use crate::api::quorum;
 use crate::broker::errors;
 use crate::broker::queues::Handshakes;
 use crate::broker::shard::Options;
 use crate::cluster::controller_client::DECIDE_MAX;
 use crate::cluster::deaths::Deaths;
-use crate::cluster::upgrade;
+use crate::cluster::{controller_admin, upgrade};
 use crate::env::{Listener, NetEnv, Stream};
 use crate::limits::host_of;
 use crate::server::authentication::{
@@ -46,14 +44,12 @@ use crate::transport::channel::Channel;
 use crate::transport::frame::Frame;
 use crate::transport::inbox::Inbox;
 use crate::transport::link::{Link, LinkError};
-use crate::wire::api_versions::{ApiVersion, ApiVersionsResponse, SupportedFeature};
-use crate::wire::apis::{API_VERSIONS, lookup};
+use crate::wire::apis::API_VERSIONS;
 use crate::wire::control::{ControlRequest, ControlResponse};
-use crate::wire::describe_quorum::DescribeQuorumRequest;
 use crate::wire::metadata_fetch::{MetadataFetchRequest, MetadataFetchResponse};
 use crate::wire::quorum::{QuorumRequest, QuorumResponse};
 use crate::wire::quorum_change::{QuorumChangeRequest, QuorumChangeResponse};
-use crate::wire::{Encoded, ErrorCode, Message, Reader, RequestHeader, encode_response};
+use crate::wire::{Encoded, ErrorCode, Message, Reader, RequestHeader};
 
 /// Longest request of another node, in bytes: a piece of a snapshot with its envelope.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
@@ -308,14 +304,18 @@ impl<E: NetEnv> Server<E> {
                     QuorumChangeRequest::decode(&mut reader, version).map_err(malformed)?;
                 Ok(self.change(&request).await.encode(version, number))
             }
-            DescribeQuorumRequest::KEY => {
-                let request =
-                    DescribeQuorumRequest::decode(&mut reader, version).map_err(malformed)?;
-                let status = self.metadata.status();
-                let answer = quorum::describe(&request, &status, self.env.wall());
-                Ok(encode_response(&answer, version, number))
+            key if controller_admin::SERVED.contains(&key) => {
+                let image = self.metadata.image().into();
+                let policy = Policy::new(&self.options, &image);
+                let context = RequestContext::new(&header, client, &policy, self.env.now());
+                let answer = controller_admin::answer(
+                    &self.env,
+                    (&self.options, &self.metadata),
+                    context,
+                    reader,
+                );
+                Box::pin(answer).await.map_err(malformed)
             }
-            API_VERSIONS => Ok(api_versions(&header)),
             _ => Err(format!("{} is not for controllers", header.api.name)),
         }
     }
@@ -433,29 +433,6 @@ impl<E: NetEnv> Server<E> {
             }
         }
     }
-}
-
-/// Lists the APIs that a controller serves to clients: they may describe the quorum.
-fn api_versions(header: &RequestHeader<'_>) -> Encoded {
-    let known = header.api.accepts(header.version);
-    let served = [API_VERSIONS, DescribeQuorumRequest::KEY].map(|key| {
-        let api = lookup(key).expect("it is in the table");
-        ApiVersion { api_key: key, min_version: api.version_min, max_version: api.version_max }
-    });
-    let features = FEATURES.iter().map(|feature| SupportedFeature {
-        name: feature.name.into(),
-        min_version: feature.range.min,
-        max_version: feature.range.max,
-    });
-    let mut answer = ApiVersionsResponse {
-        api_keys: served.into_iter().collect(),
-        supported_features: features.collect(),
-        ..Default::default()
-    };
-    if !known {
-        answer.error_code = ErrorCode::UnsupportedVersion;
-    }
-    encode_response(&answer, if known { header.version } else { 0 }, header.correlation_id)
 }
 
 /// Idle connections to the other controllers, by `host:port`.

@@ -4,7 +4,7 @@
 //! They are set for one broker or for all, and are stored in the metadata log. This broker's
 //! dynamic value wins, then the cluster-wide dynamic value, then the value from start-up.
 //!
-//! Kafka's per-broker settings (listeners and TLS) are static here, as they mostly are with KRaft.
+//! Of a listener's settings only its key store and trust store change, and `security::stores` knows those.
 
 use coordinator::cluster::{CORDONED, Overrides};
 use engine::config::{EngineLimits, Kind, LogOverrides};
@@ -136,7 +136,8 @@ pub fn row(name: &str) -> Option<&'static Setting> {
 pub fn kind(name: &str) -> Option<Kind> {
     let exact = |property: &log::Property| property.setting.synonyms[0].name == name;
     let of_topics = || log::find(name).filter(exact).map(|property| property.setting.kind);
-    row(name).map(|row| row.values.kind()).or_else(of_topics)
+    let of_stores = || security::stores::split(name).map(|_| Kind::String);
+    row(name).map(|row| row.values.kind()).or_else(of_topics).or_else(of_stores)
 }
 
 /// Whether a setting must be the same on all brokers.
@@ -148,6 +149,7 @@ pub fn is_same_on_all(name: &str) -> bool {
 pub fn check(name: &str, text: &str) -> Result<(), String> {
     match row(name) {
         Some(row) => row.apply(&mut BrokerConfig::default(), text),
+        None if security::stores::split(name).is_some() => Ok(()),
         None => LogOverrides::from_broker([(name, text)]).map(drop).map_err(|e| e.to_string()),
     }
 }
@@ -185,6 +187,7 @@ impl Dynamic {
         for (name, text) in all.iter().filter(|(name, _)| !own.contains_key(*name)).chain(&own) {
             let applied = match row(name) {
                 Some(row) => row.apply(&mut config, text),
+                None if security::stores::split(name).is_some() => Ok(()),
                 None => log.apply_broker(name, text).map_err(|error| error.to_string()),
             };
             if let Err(error) = applied {

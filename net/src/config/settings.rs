@@ -10,7 +10,7 @@ use coordinator::group::assignor::Assignor;
 use coordinator::group::consumer::config::Migration;
 use engine::ids::BrokerId;
 
-use super::{BrokerConfig, admin, behaviour, share};
+use super::{BrokerConfig, admin, behaviour, share, streams};
 
 mod setting;
 
@@ -387,6 +387,19 @@ pub static SETTINGS: &[Setting] = &[
     share::SESSIONS,
     share::DEAD_LETTER_PREFIX,
     share::DEAD_LETTER_TOPICS,
+    streams::HEARTBEAT,
+    streams::HEARTBEAT_MIN,
+    streams::HEARTBEAT_MAX,
+    streams::SESSION,
+    streams::SESSION_MIN,
+    streams::SESSION_MAX,
+    streams::ASSIGNMENT,
+    streams::ASSIGNMENT_MIN,
+    streams::ASSIGNMENT_MAX,
+    streams::DELAY,
+    streams::STANDBYS,
+    streams::STANDBYS_MAX,
+    streams::MEMBERS,
     row(
         "offset.metadata.max.bytes",
         Values::Number(0, I32_MAX),
@@ -721,7 +734,7 @@ fn assignors(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
 
 fn protocols(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
     let names: Vec<&str> = text.split(',').map(str::trim).collect();
-    // Kafka's protocols. This broker does not support the last two.
+    // Kafka's protocols. The last two depend on their features alone.
     let known = ["classic", "consumer", "share", "streams"];
     if let Some(other) = names.iter().find(|name| !known.contains(name)) {
         return Err(format!("`{other}` is none of {}", known.join(", ")));

@@ -18,6 +18,11 @@ const UNMET: &[(&str, &str, &str)] = &[
     ("controller.quorum.auto.join.enable", "false", "add a controller with `ringbolt quorum add`"),
     ("cordoned.log.dirs", "", "cordon a whole broker with `ringbolt config set`, and the value *"),
     (dynamic::FOLLOWER_RATE, "", USE_DYNAMIC),
+    (
+        "group.streams.rack.aware.assignment.tags",
+        "",
+        "standby tasks go to other processes, whatever their tags",
+    ),
     ("host.name", "", USE_LISTENERS),
     ("kafka.metrics.reporters", "", USE_METRICS),
     (dynamic::LEADER_RATE, "", USE_DYNAMIC),

@@ -67,6 +67,9 @@ impl<E: NetEnv> Hosted<E> for Groups {
             Request::Share(it) => {
                 matches!(&it.action, share::Action::Heartbeat(beat) if beat.epoch != JOIN_EPOCH)
             }
+            Request::Streams(it) => {
+                it.heartbeat.as_ref().is_some_and(|beat| beat.epoch != JOIN_EPOCH)
+            }
             Request::CommitOffsets(it) => it.transactional,
             other => matches!(other, Request::Sync(_)),
         }

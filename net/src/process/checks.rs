@@ -45,7 +45,7 @@ const OPEN_FILES_WANTED: u64 = 65_536;
 pub enum Failed {
     /// The kernel is older than 5.8.
     #[error(
-        "Linux {release} is too old: Ringbolt needs 5.8 or later for io_uring; \
+        "Linux {release} is too old: Ringbolt needs 5.8 or later; \
          run it on a newer kernel"
     )]
     KernelTooOld {

@@ -236,6 +236,10 @@ apis! {
         "Acquires records for a share group member, waits for new ones, and acknowledges earlier ones."
     79 ShareAcknowledge 1..=2 flexible 0:
         "Accepts, releases or rejects acquired records, or renews their locks."
+    88 StreamsGroupHeartbeat 0..=1 flexible 0:
+        "Keeps a streams group member alive, takes its topology, creates its internal topics and returns its tasks."
+    89 StreamsGroupDescribe 0..=1 flexible 0, Gathers:
+        "Describes streams groups, their topologies, members and tasks."
     90 DescribeShareGroupOffsets 0..=1 flexible 0, Gathers:
         "Returns the start offsets and the lag of share groups."
     91 AlterShareGroupOffsets 0..=0 flexible 0:
@@ -373,6 +377,8 @@ mod tests {
         (77, 1, 1, 0),
         (78, 1, 2, 0),
         (79, 1, 2, 0),
+        (88, 0, 1, 0),
+        (89, 0, 1, 0),
         (90, 0, 1, 0),
         (91, 0, 0, 0),
         (92, 0, 0, 0),

@@ -73,6 +73,10 @@ message! {
         bucket_faults: Array<'a, BucketFault<'a>>,
         /// The tiered topics of which it leads partitions.
         tiers: Array<'a, TierOfTopic<'a>>,
+        /// The broker's release.
+        version: Cow<'a, str>,
+        /// The commit that it was built from.
+        commit: Cow<'a, str>,
     }
 
     /// A fault of a bucket, or a bad object.

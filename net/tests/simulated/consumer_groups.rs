@@ -485,8 +485,8 @@ fn a_group_goes_by_settings_of_its_own_also_after_a_restart() {
                 (session, "60001", "must be less than or equal to group.consumer.max.session"),
                 (session, "44999", "must be greater than or equal to group.consumer.min.session"),
                 (beats, "4999", "must be greater than or equal to group.consumer.min.heartbeat"),
-                ("streams.session.timeout.ms", "45000", "Unknown group config name: streams."),
-                ("streams.num.standby.replicas", "1", "Unknown group config name: streams.num"),
+                ("streams.no.such.thing", "45000", "Unknown group config name: streams."),
+                ("streams.num.standby.replicas", "3", "streams.num.standby.replicas must be less"),
             ] {
                 let (code, why) = configure(&on, "g", name, Some(value), false).await;
                 assert_eq!(code, ErrorCode::InvalidConfig);

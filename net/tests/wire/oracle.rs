@@ -7,7 +7,7 @@
 //! yet (ListOffsets 11, DescribeLogDirs 5, ApiVersions 5, OffsetCommit 10, OffsetFetch 10,
 //! DeleteGroups 3, WriteTxnMarkers 2, TxnOffsetCommit 6) are compared with frames written by hand
 //! or by Kafka 4.3's own client. ShareFetch 2, ShareAcknowledge 2 and DescribeShareGroupOffsets 1 are
-//! tried with Kafka's schemas in `scripts/clients/share`.
+//! tried with Kafka's schemas in `scripts/clients/share`, and the APIs of streams groups in `scripts/operate/streams_groups.py`.
 //!
 //! `kafka-protocol` panics on some malformed input; it is only given valid frames.
 
@@ -239,10 +239,12 @@ fn agree(entry: &Entry, version: i16, theirs: Pass, random: &Random) {
     assert_eq!(ours_fields, theirs_fields, "{} version {version}", entry.name);
 }
 
-/// Every request of Kafka's, with its response.
+/// Every request of Kafka's that the other codec has, with its response.
 fn public() -> impl Iterator<Item = (&'static Entry, &'static Entry)> {
     let pairs = REQUESTS.iter().zip(RESPONSES);
-    pairs.filter(|(request, _)| request.key < apis::PRIVATE_KEY_MIN)
+    pairs.filter(|(request, _)| {
+        request.key < apis::PRIVATE_KEY_MIN && !request.name.starts_with("Streams")
+    })
 }
 
 #[test]

@@ -47,7 +47,7 @@ pub struct Group {
     pub name: String,
     /// Kafka's name of its state.
     pub state: String,
-    /// `classic`, `consumer` or `share`.
+    /// `classic`, `consumer`, `share` or `streams`.
     pub protocol: String,
     /// The name of its assignor.
     pub assignor: String,
@@ -140,10 +140,13 @@ impl Admin {
             if let Some(error) = asked.err().filter(is_served) {
                 return Err(error);
             }
-            let others = share.iter().filter(|name| each.get(*name) == Some(&unknown));
-            let others = Vec::from_iter(others.map(String::as_str));
-            if !others.is_empty() {
-                match admin.describe_share_groups(coordinator, others) {
+            for describe in [Admin::describe_share_groups, Admin::describe_streams_groups] {
+                let others = share.iter().filter(|name| each.get(*name) == Some(&unknown));
+                let others = Vec::from_iter(others.map(String::as_str));
+                if others.is_empty() {
+                    break;
+                }
+                match describe(admin, coordinator, others) {
                     Ok(all) => each.extend(
                         all.into_iter().filter(|it| it.1.as_ref().err().is_none_or(is_served)),
                     ),
@@ -204,6 +207,22 @@ impl Admin {
 
     /// Commits offsets for a group without members. A group with members gets UNKNOWN_MEMBER_ID.
     pub fn commit(&mut self, group_id: &str, offsets: &[(TopicPartition, i64)]) -> Result<()> {
+        match self.commit_as(group_id, ("", -1), offsets) {
+            // Any other missing group would have been created.
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
+                self.start_share_group_at(group_id, offsets)
+            }
+            committed => committed,
+        }
+    }
+
+    /// Commits offsets as the member with this id and epoch.
+    pub(super) fn commit_as(
+        &mut self,
+        group_id: &str,
+        (member_id, epoch): (&str, i32),
+        offsets: &[(TopicPartition, i64)],
+    ) -> Result<()> {
         let partitions = offsets.iter().map(|(id, offset)| {
             let (partition_index, committed_offset) = (id.partition, *offset);
             (
@@ -220,22 +239,21 @@ impl Admin {
             partitions,
             ..Default::default()
         });
-        let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
-        let committed = self.retry(|admin| {
+        let request = OffsetCommitRequest {
+            group_id,
+            member_id,
+            generation_id_or_member_epoch: epoch,
+            topics,
+            ..Default::default()
+        };
+        self.retry(|admin| {
             let to = only(admin.coordinators_of(&[group_id.into()])?)?;
             admin.call_once(to, &request, |response| {
                 response.topics.iter().try_for_each(|topic| {
                     topic.partitions.iter().try_for_each(|it| check(it.error_code, None))
                 })
             })
-        });
-        match committed {
-            // Any other missing group would have been created.
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
-                self.start_share_group_at(group_id, offsets)
-            }
-            committed => committed,
-        }
+        })
     }
 
     /// Deletes a group without members, and its offsets.

@@ -35,6 +35,10 @@ pub struct Healing {
     pub bucket_faults: Vec<BucketFault>,
     /// The tiered partitions that it leads, by topic.
     pub tiers: BTreeMap<String, TierBytes>,
+    /// Its release.
+    pub version: String,
+    /// The commit that it was built from.
+    pub commit: String,
 }
 
 /// How one log directory writes, and its scrub.
@@ -132,6 +136,8 @@ impl Admin {
                 failed_dirs: count(response.failed_dirs.into()),
                 offline: count(response.offline),
                 shards: count(response.shards.into()),
+                version: response.version.into(),
+                commit: response.commit.into(),
                 bucket_faults: response.bucket_faults.iter().map(BucketFault::of).collect(),
                 tiers: response
                     .tiers

@@ -1,18 +1,21 @@
-//! `ringbolt consume`: prints records. Only with `--share-group` it joins a group, and changes its offsets.
+//! `ringbolt consume`: prints records. Only with `--group` or `--share-group` it joins a group, and changes its offsets.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 use std::os::fd::AsFd as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use net::process::stop::StopSignals;
 use net::wire::ErrorCode;
 use nix::poll::{PollFd, PollFlags, poll};
 
 use super::output::{self, Format};
 use super::{Connection, Outcome, records, topic};
 use crate::admin::{
-    Admin, Error, FetchOptions, OffsetSpec, Record, ShareMember, TopicPartition, only,
+    Admin, Error, FetchOptions, GroupMember, OffsetSpec, Record, ShareMember, TopicPartition, only,
 };
 use crate::units;
 
@@ -24,7 +27,33 @@ const SHARE_RECORDS_MAX: usize = 500;
 /// Without `--follow`, such a member stops when its leaders have had nothing for this long.
 const SHARE_IDLE_MAX: Duration = Duration::from_secs(1);
 
+/// The time between two commits of a member of a consumer group.
+const COMMIT_EVERY: Duration = Duration::from_millis(500);
+
 type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// How far a reader has come.
+#[derive(Default)]
+struct Cursor {
+    /// In each partition the offset behind the printed records, and the one to stop at.
+    next: Offsets,
+    ends: Offsets,
+    /// The records that it may still print.
+    left: usize,
+    /// Since when its fetches fail.
+    failing: Option<Instant>,
+}
+
+impl Cursor {
+    /// The partitions that have more, with their next offsets.
+    fn open(&self) -> Offsets {
+        self.next
+            .iter()
+            .filter(|(id, next)| **next < self.ends[id])
+            .map(|(id, next)| (id.clone(), *next))
+            .collect()
+    }
+}
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = format!(r"{}
@@ -33,6 +62,7 @@ Examples:
   ringbolt consume hits -o -10 --follow
   ringbolt consume hits --since '2h ago' -f '%d %p@%o %k: %s\n'
   ringbolt consume hits -p 3 --at-group billing -n 1 --format json
+  ringbolt consume hits --group billing --follow
   ringbolt consume jobs --share-group workers --follow", records::PLACEHOLDERS))]
 pub(super) struct Line {
     /// The topic
@@ -49,6 +79,9 @@ pub(super) struct Line {
     /// Begin at the committed offsets of this group, and leave them as they are
     #[arg(long, group = "start", value_name = "GROUP")]
     at_group: Option<String>,
+    /// Join this consumer group, and commit what is printed; --offset and --since count where it has no offset
+    #[arg(short, long, value_name = "GROUP", conflicts_with_all = ["partition", "at_group", "share_group"])]
+    group: Option<String>,
     /// Join this share group, and accept each record once it is printed
     #[arg(long, group = "start", value_name = "GROUP", conflicts_with_all = ["partition", "read_uncommitted"])]
     share_group: Option<String>,
@@ -93,36 +126,101 @@ impl Line {
             member.leave(admin);
             return outcome;
         }
-        let (from, ends) = output::progress("Asking for offsets", |_| self.range(admin))?;
+        let ids = topic::select(&topic::find(admin, &self.topic)?, &self.partition)?;
+        let cursor = &mut Cursor { left: self.count.unwrap_or(usize::MAX), ..Cursor::default() };
+        if let Some(group) = &self.group {
+            let mut member = GroupMember::new(group, &self.topic);
+            let outcome = self.in_group(admin, (group, &mut member), cursor);
+            member.leave(admin);
+            return outcome;
+        }
+        (cursor.next, cursor.ends) =
+            output::progress("Asking for offsets", |_| self.range(admin, &ids))?;
         // A bar would mix with records that reach the terminal, also through a pipe.
         let out = std::fs::File::from(io::stdout().as_fd().try_clone_to_owned()?);
         if self.follow || !out.metadata()?.is_file() {
-            return self.copy(admin, from, &ends, &ProgressBar::hidden());
+            return self.copy(admin, cursor, None, &ProgressBar::hidden());
         }
         output::progress("Consuming", |bar| {
-            let offsets = from.iter().map(|(id, from)| (ends[id] - from).max(0) as u64);
-            bar.set_length(offsets.sum::<u64>().min(self.count.unwrap_or(usize::MAX) as u64));
-            self.copy(admin, from, &ends, bar)
+            let offsets =
+                cursor.open().into_iter().map(|(id, from)| (cursor.ends[&id] - from) as u64);
+            bar.set_length(offsets.sum::<u64>().min(cursor.left as u64));
+            self.copy(admin, cursor, None, bar)
         })
     }
 
-    fn range(&self, admin: &mut Admin) -> Outcome<(Offsets, Offsets)> {
-        let ids = topic::select(&topic::find(admin, &self.topic)?, &self.partition)?;
+    /// Prints the partitions that a member of a consumer group gets. A signal lets it commit and leave first.
+    fn in_group(
+        &self,
+        admin: &mut Admin,
+        (group, member): (&str, &mut GroupMember),
+        cursor: &mut Cursor,
+    ) -> Outcome {
+        let (signals, is_stopped) = (StopSignals::block()?, Arc::new(AtomicBool::new(false)));
+        let stop = is_stopped.clone();
+        std::thread::spawn(move || stop.store(signals.wait().is_ok(), Ordering::Relaxed));
+        while cursor.left > 0 && !is_stopped.load(Ordering::Relaxed) && !is_output_closed()? {
+            member.heartbeat(admin)?;
+            let mut assigned = member.assignment();
+            cursor.next.retain(|id, _| assigned.contains(id));
+            assigned.retain(|id| !cursor.next.contains_key(id));
+            if !assigned.is_empty() {
+                let (next, ends) = self.range(admin, &assigned)?;
+                cursor.next.extend(next);
+                cursor.ends.extend(ends);
+            } else if cursor.open().is_empty() {
+                // During a rebalance it may get more.
+                if !self.follow && member.is_joined() && admin.group(group)?.state == "Stable" {
+                    break;
+                }
+                std::thread::sleep(IDLE_WAIT);
+                continue;
+            }
+            let before = cursor.next.clone();
+            let outcome = self.copy(
+                admin,
+                cursor,
+                Some(Instant::now() + COMMIT_EVERY),
+                &ProgressBar::hidden(),
+            );
+            // The start of a new partition is committed too: the next run must not begin at a later end.
+            let moved = cursor
+                .next
+                .iter()
+                .filter(|(id, next)| before[id] != **next || assigned.contains(id));
+            let moved = Vec::from_iter(moved.map(|(id, next)| (id.clone(), *next)));
+            if !moved.is_empty() && !member.commit(admin, &moved)? {
+                output::note(format!(
+                    "{group} has gone on without this member: the last records may be delivered again."
+                ));
+            }
+            outcome?;
+        }
+        Ok(())
+    }
+
+    fn range(&self, admin: &mut Admin, ids: &[TopicPartition]) -> Outcome<(Offsets, Offsets)> {
         let mut from =
-            admin.all_offsets(&ids, self.since.map_or(OffsetSpec::Earliest, OffsetSpec::Time))?;
+            admin.all_offsets(ids, self.since.map_or(OffsetSpec::Earliest, OffsetSpec::Time))?;
         let mut ends = admin.all_offsets(
-            &ids,
+            ids,
             if self.read_uncommitted { OffsetSpec::Latest } else { OffsetSpec::Stable },
         )?;
         let mut committed = Offsets::new();
-        if let Some(group) = &self.at_group {
+        if let Some(group) = self.at_group.as_ref().or(self.group.as_ref()) {
             committed = admin.retry(|admin| only(admin.committed(std::slice::from_ref(group))?))?;
-            if !ids.iter().any(|id| committed.contains_key(id)) {
+            if self.group.is_none() && !ids.iter().any(|id| committed.contains_key(id)) {
                 return Err(format!(
                     "{group} has no offset there: see `ringbolt group describe {group}`"
                 )
                 .into());
             }
+        }
+        if self.since.is_some() {
+            // A committed offset counts even if it is before that time.
+            let resumed =
+                Vec::from_iter(ids.iter().filter(|id| committed.contains_key(id)).cloned());
+            from.extend(admin.all_offsets(&resumed, OffsetSpec::Earliest)?);
         }
         for ((id, from), end) in from.iter_mut().zip(ends.values_mut()) {
             match committed.get(id).copied().map(Start::At).or(self.offset) {
@@ -142,38 +240,41 @@ impl Line {
         Ok((from, ends))
     }
 
+    /// Prints records up to the cursor's ends, or `until` a time.
     fn copy(
         &self,
         admin: &mut Admin,
-        mut from: Offsets,
-        ends: &Offsets,
+        cursor: &mut Cursor,
+        until: Option<Instant>,
         bar: &ProgressBar,
     ) -> Outcome {
         let mut options = FetchOptions {
             bytes_max: 4 << 20,
-            records_max: self.count.unwrap_or(usize::MAX),
+            records_max: cursor.left,
             wait: Duration::ZERO,
             read_committed: !self.read_uncommitted,
         };
-        let mut failing: Option<Instant> = None;
         loop {
-            from.retain(|id, from| *from < ends[id]);
-            if from.is_empty() || options.records_max == 0 || is_output_closed()? {
+            let (from, is_late) = (cursor.open(), until.is_some_and(|it| Instant::now() >= it));
+            if from.is_empty() || cursor.left == 0 || is_late || is_output_closed()? {
                 return Ok(());
             }
+            options.records_max = cursor.left;
             let each = admin.fetch(&from, options);
             let mut failure = each.as_ref().err().cloned();
             options.wait = IDLE_WAIT;
             for (id, fetched) in each.into_iter().flatten() {
                 let next = match fetched {
                     Ok(mut fetched) => {
-                        fetched.records.retain(|record| record.offset < ends[&id]);
-                        fetched.records.truncate(options.records_max);
-                        options.records_max -= fetched.records.len();
+                        fetched.records.retain(|record| record.offset < cursor.ends[&id]);
+                        let next =
+                            fetched.records.get(cursor.left).map_or(fetched.next, |it| it.offset);
+                        fetched.records.truncate(cursor.left);
+                        cursor.left -= fetched.records.len();
                         if !self.print(&id, fetched.records)? {
                             return Ok(());
                         }
-                        fetched.next
+                        next.min(cursor.ends[&id])
                     }
                     Err(error) if error.is_retriable() => {
                         failure = Some(error.of(&id));
@@ -181,13 +282,13 @@ impl Line {
                     }
                     Err(error) => skip_deleted(admin, &id, from[&id], error)?,
                 };
-                if let Some(before) = from.insert(id, next).filter(|before| *before < next) {
+                if let Some(before) = cursor.next.insert(id, next).filter(|before| *before < next) {
                     bar.inc((next - before) as u64);
                     options.wait = Duration::ZERO;
                 }
             }
-            failing = failure.as_ref().map(|_| failing.unwrap_or_else(Instant::now));
-            match failure.zip(failing) {
+            cursor.failing = failure.as_ref().map(|_| cursor.failing.unwrap_or_else(Instant::now));
+            match failure.zip(cursor.failing) {
                 Some((error, since)) if since.elapsed() > admin.target().timeout => {
                     return Err(error.into());
                 }

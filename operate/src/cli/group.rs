@@ -1,4 +1,4 @@
-//! `ringbolt group`: consumer groups and share groups, their lag, and resets.
+//! `ringbolt group`: groups of all types, their lag, and resets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::output::{Confirm, DRY_RUN, brief, list, note, or_dash, printable, progress, table};
 use super::{Connection, Exit, Outcome, share_group, topic};
-use crate::admin::{Admin, Error, Group, OffsetSpec, ResetTo, SHARE, only};
+use crate::admin::{Admin, Error, Group, OffsetSpec, ResetTo, SHARE, STREAMS, only};
 use crate::units::{self, count, plural};
 
 #[derive(clap::Args, Debug)]
@@ -188,6 +188,17 @@ fn describe(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
     text.extend(members_table(&group));
     let mut value = json!(group);
     (value["lag"], value["offsets"]) = (json!(lag), json!(offsets));
+    if group.protocol == STREAMS {
+        let tasks = admin.tasks(name)?;
+        value["tasks"] = json!(tasks);
+        let has_any = !tasks.is_empty();
+        let rows = tasks
+            .into_iter()
+            .map(|it| [it.client_id, it.process, list(it.active), list(it.standby)]);
+        text.extend(
+            has_any.then(|| table(["CLIENT", "PROCESS", "ACTIVE-TASKS", "STANDBY-TASKS"], rows)),
+        );
+    }
     connection.show(&value, text.join("\n\n"))
 }
 

@@ -11,8 +11,11 @@ use super::Outcome;
 use crate::admin::read_settings;
 
 /// The defaults of `--dev`. On loopback, the console is on by itself.
-const DEV: [(&str, &str); 2] =
-    [("admin.listener", "127.0.0.1:9644"), ("group.initial.rebalance.delay.ms", "0")];
+const DEV: [(&str, &str); 3] = [
+    ("admin.listener", "127.0.0.1:9644"),
+    ("group.initial.rebalance.delay.ms", "0"),
+    ("group.streams.initial.rebalance.delay.ms", "0"),
+];
 
 /// The settings that the package installs and its unit runs.
 pub const INSTALLED: &str = "/etc/ringbolt/ringbolt.properties";
@@ -48,9 +51,22 @@ pub struct Flags {
     /// For development: loopback only, the console at http://127.0.0.1:9644, groups start at once
     #[arg(long)]
     dev: bool,
+    /// For tests: as --dev, with a free port, no console, and a temporary directory that goes when it stops
+    #[arg(long, conflicts_with = "data")]
+    temporary: bool,
 }
 
 impl Flags {
+    /// Runs a broker, for which `--temporary` has a directory so long.
+    pub fn with_directory(mut self, run: impl FnOnce(Flags) -> Outcome) -> Outcome {
+        let dir = self
+            .temporary
+            .then(|| tempfile::Builder::new().prefix("ringbolt-").tempdir())
+            .transpose()?;
+        self.data = dir.as_ref().map(|it| it.path().to_string_lossy().into()).or(self.data);
+        run(self)
+    }
+
     /// The settings of `ringbolt broker`: the file, under the variables, under the flags.
     pub fn of_broker(&self) -> Outcome<Resolved> {
         self.resolve(None, variables())
@@ -99,7 +115,7 @@ impl Flags {
             })?)
         };
         let resolved = with(Vec::new())?;
-        if !self.dev {
+        if !self.dev && !self.temporary {
             return Ok(resolved);
         }
         for host in resolved.config.listeners.iter().map(|listener| &listener.host) {
@@ -114,8 +130,16 @@ impl Flags {
         }
         let is_unset =
             |name| resolved.shown().any(|it| it.name == name && it.source == Source::Default);
+        let (flag, defaults) = match self.temporary {
+            true => ("--temporary", &net::process::embedded::DEFAULTS[..]),
+            false => ("--dev", &DEV[..]),
+        };
         with(
-            DEV.iter().filter(|it| is_unset(it.0)).map(|it| ("--dev", it.0, it.1.into())).collect(),
+            defaults
+                .iter()
+                .filter(|it| is_unset(it.0))
+                .map(|it| (flag, it.0, it.1.into()))
+                .collect(),
         )
     }
 

@@ -7,7 +7,9 @@ use serde_json::json;
 
 use super::output::{list, or_dash, progress, table};
 use super::{Connection, Exit, Outcome};
-use crate::admin::{Error, Finding, Severity, TierBytes, health_with, slower_than};
+use crate::admin::{
+    Each, Error, Finding, Healing, Severity, Snapshot, TierBytes, health_with, slower_than,
+};
 use crate::units::{bytes, count, duration, plural};
 
 /// Most findings in the output for people.
@@ -77,6 +79,7 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
             "id": id, "address": broker.address, "rack": broker.rack, "state": state,
             "leaders": leaders, "replicas": replicas, "out_of_sync": behind, "dirs": dirs,
             "repairs": troubles.map(|it| it.repairs),
+            "version": troubles.map(|it| &it.version), "commit": troubles.map(|it| &it.commit),
         }));
         broker_rows.push([
             id.to_string(),
@@ -86,6 +89,7 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
             count(leaders),
             count(replicas),
             count(behind),
+            or_dash(troubles.map(|it| format!("{} ({})", it.version, it.commit))),
         ]);
     }
     let (topics, partitions) = (snapshot.topics.len(), partitions().count());
@@ -113,7 +117,7 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
         head += &format!("\nBroker {id} is drained, until `ringbolt cluster drain {id} --undo`.");
     }
     let tiers = TierBytes::sum(&healing, None);
-    head.extend(tiers.map(|it| format!("\n{}", self::tiers(it))));
+    head.extend(tiers.map(|it| format!("\n{}", self::tiers(it, &snapshot, &healing))));
     let is_up = |id: &i32| snapshot.dirs.get(id).is_some_and(Result::is_ok);
     let untold =
         Vec::from_iter(healing.iter().filter(|(id, it)| it.is_err() && is_up(id)).map(|it| it.0));
@@ -126,7 +130,16 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
     let text = [
         head,
         table(
-            [">BROKER", "ADDRESS", "RACK", "STATE", ">LEADERS", ">REPLICAS", ">OUT-OF-SYNC"],
+            [
+                ">BROKER",
+                "ADDRESS",
+                "RACK",
+                "STATE",
+                ">LEADERS",
+                ">REPLICAS",
+                ">OUT-OF-SYNC",
+                "VERSION",
+            ],
             broker_rows,
         ),
         match hidden {
@@ -150,7 +163,10 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
 }
 
 /// The bytes of one copy by tier, for people.
-pub(super) fn tiers(it: TierBytes) -> String {
+pub(super) fn tiers(it: TierBytes, snapshot: &Snapshot, healing: &Each<i32, Healing>) -> String {
+    let mut partitions = snapshot.topics.iter().flat_map(|topic| &topic.partitions);
+    let is_whole = partitions
+        .all(|it| it.leader.is_some_and(|id| healing.get(&id).is_some_and(Result::is_ok)));
     let waiting = match it.waiting_bytes {
         0 => "nothing waits for upload".into(),
         some => {
@@ -159,9 +175,10 @@ pub(super) fn tiers(it: TierBytes) -> String {
         }
     };
     format!(
-        "Tiered storage: {} local, {} remote; {waiting}.",
+        "Tiered storage: {} local, {} remote; {waiting}.{}",
         bytes(it.local_bytes),
-        bytes(it.remote_bytes)
+        bytes(it.remote_bytes),
+        if is_whole { "" } else { " Partitions whose leader does not answer are left out." }
     )
 }
 

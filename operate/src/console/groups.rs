@@ -1,4 +1,4 @@
-//! Consumer groups and share groups: their lag now and over time, their offsets and their members.
+//! Groups of all types: their lag now and over time, their offsets and their members.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +7,9 @@ use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, link, note, table, tile};
 use super::{Visit, charts};
-use crate::admin::{Group, GroupListing, Lag, OffsetSpec, Result, SHARE, TopicPartition, only};
+use crate::admin::{
+    Group, GroupListing, Lag, OffsetSpec, Result, SHARE, STREAMS, TopicPartition, only,
+};
 use crate::cli::output::brief;
 use crate::{lag, units};
 
@@ -178,17 +180,32 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
 }
 
 pub(super) fn members(visit: &mut Visit<'_>) -> Result<Page> {
-    let mut all = visit.admin.group(visit.request.field("name"))?.members;
+    let Group { name, protocol, members: mut all, .. } =
+        visit.admin.group(visit.request.field("name"))?;
+    let tasks = if protocol == STREAMS { visit.admin.tasks(&name)? } else { Vec::new() };
+    let tasks = BTreeMap::from_iter(tasks.iter().map(|it| (&it.member, it)));
+    let heading: &[_] = match protocol == STREAMS {
+        true => {
+            &["Client", "Host", "Active tasks", "Standby tasks", "Instance.wide", "Member id.wide"]
+        }
+        false => &["Client", "Host", "Partitions.n", "Instance.wide", "Member id.wide"],
+    };
     let passes = view::filter(visit.request);
     all.retain(|it| passes(&format!("{} {}", it.client_id, it.host)));
     let (rows, foot) = view::paged(visit.request, &all);
     let table = table(
-        &["Client", "Host", "Partitions.n", "Instance.wide", "Member id.wide"],
+        heading,
         html! {
             @for it in rows { tr {
                 td.wrap { (brief(&it.client_id)) }
                 td { (it.host) }
-                td.n { (count(it.assignment.len())) }
+                @if protocol == STREAMS {
+                    @for role in tasks.get(&it.id).map_or([&[][..]; 2], |it| [&it.active[..], &it.standby[..]]) {
+                        td.wrap { (brief(&role.join(", "))) }
+                    }
+                } @else {
+                    td.n { (count(it.assignment.len())) }
+                }
                 td.wide.wrap { (known(it.instance_id.as_deref().map(brief))) }
                 td.wide.wrap.dim { (brief(&it.id)) }
             } }

@@ -41,7 +41,7 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     };
     let body = html! {
         #live {
-            .title { h1 { "Overview" } small { "cluster " (snapshot.cluster.id) " · Ringbolt " (env!("CARGO_PKG_VERSION")) } }
+            .title { h1 { "Overview" } small { "cluster " (snapshot.cluster.id) " · Ringbolt " (crate::version::LONG) } }
             .notes {
                 (findings(&found))
                 @if let Some(error) = unseen {

@@ -139,8 +139,7 @@ pub struct BoundsError {
 /// Why a group cannot have its own settings like this. In Kafka's words.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OwnError {
-    /// No group of the consumer protocol has such a setting. Those of streams groups, which are not
-    /// served, are among them.
+    /// No group has such a setting.
     #[error("Unknown group config name: {0}")]
     Unknown(String),
     /// An invalid value for this setting.

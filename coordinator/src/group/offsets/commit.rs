@@ -11,7 +11,7 @@ use crate::group::offsets::sweep::TOMBSTONE_BYTES;
 use crate::group::records::bytes::STRING_BYTES_MAX;
 use crate::group::records::{OffsetKey, OffsetValue, Record};
 use crate::group::request::{CommitOffsets, DeleteOffsets, GroupFault, Outcomes, Reply, expiry};
-use crate::group::{Group, Hard};
+use crate::group::{Group, Hard, streams};
 use crate::link::groups::REWIND;
 use crate::link::{COPIER, GroupMutant};
 use crate::machine::Token;
@@ -62,6 +62,7 @@ fn admit(
     context: &mut ClassicContext<'_>,
     request: &CommitOffsets,
 ) -> Result<(), GroupFault> {
+    let of_streams = streams::find(hard, &request.group).map(|it| it.1);
     if request.member == COPIER {
         let has_members = match hard.groups.get(&request.group) {
             _ if armed(context.config.mutant) == Some(Mutant::CopyOverMembers) => false,
@@ -71,9 +72,14 @@ fn admit(
                 true
             }
             Some(Group::Consumer(group)) => group.members().len() > 0,
-            None | Some(Group::Classic(_)) => live.is_some(),
+            None | Some(Group::Classic(_)) => {
+                live.is_some() || of_streams.is_some_and(|it| !it.members.is_empty())
+            }
         };
         return if has_members { Err(GroupFault::NonEmptyGroup) } else { Ok(()) };
+    }
+    if let Some(group) = of_streams {
+        return group.admit_commit(request, context.config.streams.mutant);
     }
     match (hard.groups.get(&request.group), live) {
         // A client without membership needs no group beforehand.
@@ -176,12 +182,14 @@ pub(in crate::group) fn delete(
         (hard.offsets.lookup(&request.group), hard.pending.lookup(&request.group));
     let of_consumers = match group {
         Group::Consumer(members) => members.subscribed(),
-        Group::Classic(_) => Default::default(),
+        Group::Classic(_) => {
+            streams::find(hard, &request.group).map(|it| it.1.subscribed()).unwrap_or_default()
+        }
     };
     for (topic, partitions) in request.topics {
-        let subscribed = match group {
-            Group::Classic(_) => live.is_some_and(|live| live.is_subscribed(&topic)),
-            Group::Consumer(_) => of_consumers.contains(&*topic),
+        let subscribed = match (group, live) {
+            (Group::Classic(_), Some(live)) => live.is_subscribed(&topic),
+            _ => of_consumers.contains(&*topic),
         };
         let fault = subscribed.then_some(GroupFault::GroupSubscribedToTopic);
         for &partition in &partitions {

@@ -10,7 +10,7 @@ use super::sweep::is_gone;
 use crate::group::request::{
     ANSWER_BYTES_MAX, CommittedOffset, FetchOffsets, Fetched, FetchedOffset, GroupFault,
 };
-use crate::group::{Group, Hard, Soft};
+use crate::group::{Group, Hard, Soft, streams};
 
 /// Most bytes of metadata that are returned for one group. A client with more asks for fewer partitions.
 const METADATA_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
@@ -27,6 +27,12 @@ pub(in crate::group) fn fetch(hard: &Hard, soft: &Soft, request: FetchOffsets) -
         if let Err(fault) = members.check_fetch(member, epoch) {
             return Fetched { group, topics: Err(fault.into()) };
         }
+    }
+    if let (Some((_, members)), Some((member, epoch))) =
+        (streams::find(hard, &group), &request.member)
+        && let Err(fault) = members.admit_fetch(member, *epoch)
+    {
+        return Fetched { group, topics: Err(fault) };
     }
     let (offset, is_pending) = (hard.offsets.lookup(&group), hard.pending.lookup(&group));
     let stable = request.require_stable;

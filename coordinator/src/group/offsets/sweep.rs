@@ -23,6 +23,7 @@ use crate::group::consumer::topics::View;
 use crate::group::consumer::{self, ConsumerGroup};
 use crate::group::mutant::Mutant;
 use crate::group::records::{ClassicValue, OffsetKey, Record};
+use crate::group::streams::{self, StreamsGroup};
 use crate::group::timers::{Alarm, Timers};
 use crate::group::{Group, Groups, Soft};
 use crate::machine::Observed;
@@ -184,6 +185,7 @@ impl Walk {
             }
             self.from = Bound::Included(name.clone());
             let life = match group {
+                _ if let Some((_, group)) = streams::find(seen.hard, name) => Life::Streams(group),
                 Group::Classic(value) => {
                     Life::Classic { value: value.map(|value| &**value), live: live.get(name) }
                 }
@@ -225,6 +227,7 @@ impl Walk {
             _ if armed(seen.config.mutant) == Some(Mutant::ExpiresInUse) => false,
             Life::Classic { live, .. } => live.is_some_and(|live| live.is_subscribed(topic)),
             Life::Consumer(group) => names.get_or_init(|| group.subscribed()).contains(topic),
+            Life::Streams(group) => names.get_or_init(|| group.subscribed()).contains(topic),
         };
         for (topic, partition, committed) in seen.hard.offsets.of_group_after(name, after) {
             let is_gone = self.removes(topics, topic, committed.topic_id, committed.committed);
@@ -257,6 +260,7 @@ impl Walk {
 enum Life<'a> {
     Classic { value: Option<&'a ClassicValue>, live: Option<&'a Live> },
     Consumer(&'a ConsumerGroup),
+    Streams(&'a StreamsGroup),
 }
 
 impl Life<'_> {
@@ -265,6 +269,7 @@ impl Life<'_> {
         match self {
             Life::Classic { live, .. } => live.is_none(),
             Life::Consumer(group) => group.members().len() == 0,
+            Life::Streams(group) => group.members.is_empty(),
         }
     }
 
@@ -275,7 +280,10 @@ impl Life<'_> {
             Life::Classic { .. } if room.take(bytes) => {
                 records.push(Record::Classic(name.to_string(), None));
             }
-            Life::Classic { .. } => {}
+            Life::Streams(_) if room.take(2 * bytes) => {
+                records.extend(StreamsGroup::tombstones(name))
+            }
+            Life::Classic { .. } | Life::Streams(_) => {}
             Life::Consumer(group) => {
                 // All or none: the one that ends the group comes last.
                 let changes = group.tombstones();
@@ -293,7 +301,7 @@ impl Life<'_> {
         let (live, value) = match *self {
             Life::Classic { live, value } => (live, value),
             // Kafka goes by each offset here, whatever the members do.
-            Life::Consumer(_) => (None, None),
+            Life::Consumer(_) | Life::Streams(_) => (None, None),
         };
         let since = match (live, value) {
             (Some(live), _) if blind || live.may_expire() => committed.committed,

@@ -185,9 +185,8 @@ fn an_empty_group_has_no_protocol_and_no_leader() {
 
 #[test]
 fn newer_types_are_passed_over_and_newer_versions_are_not() {
-    // Type 17, say a streams group of KIP-1071, with whatever it holds.
-    let key = bytes![17i16, 3i16, "grp"];
-    assert_eq!(load(&key, Some(b"anything")).unwrap(), Record::Unknown(17));
+    let key = bytes![99i16, 3i16, "grp"];
+    assert_eq!(load(&key, Some(b"anything")).unwrap(), Record::Unknown(99));
     let consumers = bytes![3i16, 3i16, "grp"];
     assert_eq!(load(&consumers, Some(&bytes![7i16])), Err(RecordError::Version(7)));
     assert_eq!(load(&bytes![-1i16], None).unwrap(), Record::Unknown(-1));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coordinator::image::Image;
 use coordinator::image::delta::Delta;
 
+use crate::broker::key_stores;
 use crate::broker::options::Options;
 use crate::broker::shard::Shard;
 use crate::config::dynamic::Dynamic;
@@ -104,6 +105,10 @@ impl<E: NetEnv> Shard<E> {
         let given = |broker| image.broker_overrides(broker).cloned().unwrap_or_default();
         let (own, all) = (given(Some(self.options().me)), given(None));
         let before = self.dynamic();
+        // Here and now, so that they count when the change is answered. The first image overrules the kept copy.
+        if self.index == 0 && (own != before.own || self.metadata.image_offset.value() == 0) {
+            key_stores::apply(self.options(), &own);
+        }
         if (&own, &all) == (&before.own, &before.all) {
             return;
         }

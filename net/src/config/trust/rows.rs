@@ -97,6 +97,11 @@ pub static OF_NODE: &[Setting] = &[
         "JAAS file with a section KafkaServer; default: the -D option of this name in KAFKA_OPTS.",
     ),
     list(
+        security::stores::ALLOWED_FILES,
+        "",
+        "The key stores and trust stores that a client may give to this broker's listeners.",
+    ),
+    list(
         allowlist::FILES,
         "",
         "The key stores, trust stores, keytabs, ticket caches and JAAS files that links may name.",

@@ -215,7 +215,7 @@ fn features_change_for_all_and_only_as_they_may() {
     on_brokers(&[], async |client| {
         let (on, other) = (client.connect().await, client.connect().await);
         let (before, epoch) = levels(&on).await;
-        assert!(before.contains(&("metadata.version".to_owned(), 29)), "{before:?}");
+        assert!(before.contains(&("metadata.version".to_owned(), 33)), "{before:?}");
         let down = |level, upgrade_type| update_features::FeatureUpdate {
             feature: "eligible.leader.replicas.version",
             max_version_level: level,

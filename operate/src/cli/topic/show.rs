@@ -63,6 +63,7 @@ pub(super) fn one(connection: &Connection, admin: &mut Admin, name: &str) -> Out
     let healing = admin.healing(&snapshot.cluster);
     let (mut found, tiers) =
         (health_with(&snapshot, &healing), TierBytes::sum(&healing, Some(name)));
+    let tier_line = tiers.map(|it| status::tiers(it, &snapshot, &healing));
     found.retain(|it| {
         it.broker.is_none_or(|id| topic.partitions.iter().any(|it| it.replicas.contains(&id)))
     });
@@ -111,7 +112,7 @@ pub(super) fn one(connection: &Connection, admin: &mut Admin, name: &str) -> Out
             rows,
         ),
     ];
-    text.extend(tiers.map(status::tiers));
+    text.extend(tier_line);
     text.extend((!configs.is_empty()).then(|| config::show(&configs)));
     text.push(status::findings(&found));
     let value = json!({

@@ -229,7 +229,7 @@ pub const GROUPS: &[Metric] = &[
             minutes: 15,
             is_critical: false,
             summary: "<instance> cannot read the lag of groups. Its log says why.",
-            incident: None,
+            incident: Some("silent-node"),
         }],
         ..PLAIN
     },

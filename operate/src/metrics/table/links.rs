@@ -85,7 +85,7 @@ pub const LINKS: &[Metric] = &[
             minutes: 5,
             is_critical: false,
             summary: "<instance> cannot copy for the link <link>; `ringbolt link status` says why.",
-            incident: None,
+            incident: Some("stalled-link"),
         }],
         ..PLAIN
     },
@@ -107,7 +107,7 @@ pub const LINKS: &[Metric] = &[
             minutes: 1,
             is_critical: false,
             summary: "A mirror of the link <link> has failed; `ringbolt link status` says why.",
-            incident: None,
+            incident: Some("stalled-link"),
         }],
         ..PLAIN
     },

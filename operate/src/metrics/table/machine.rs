@@ -209,7 +209,7 @@ pub const PROCESS: &[Metric] = &[
             minutes: 5,
             is_critical: true,
             summary: "A shard of <instance> does not answer.",
-            incident: None,
+            incident: Some("silent-node"),
         }],
         ..PLAIN
     },
@@ -254,16 +254,18 @@ pub const PROCESS: &[Metric] = &[
     },
     Metric {
         name: "ringbolt_build_info",
-        labels: &["version", "node_id"],
+        labels: &["version", "node_id", "commit"],
         help: "Always 1.",
-        read: |node, out| out.put(&[env!("CARGO_PKG_VERSION"), &node.me.to_string()], 1),
+        read: |node, out| {
+            out.put(&[env!("CARGO_PKG_VERSION"), &node.me.to_string(), crate::version::COMMIT], 1)
+        },
         alerts: &[Alert {
             name: "NodeDown",
             query: "up == 0 and on (job, instance) last_over_time(@[1d])",
             minutes: 2,
             is_critical: true,
             summary: "<instance> does not answer scrapes.",
-            incident: None,
+            incident: Some("silent-node"),
         }],
         ..PLAIN
     },
@@ -297,7 +299,7 @@ pub const PROCESS: &[Metric] = &[
             minutes: 5,
             is_critical: false,
             summary: "<instance> is near its limit of open files. Raise LimitNOFILE.",
-            incident: None,
+            incident: Some("limit-reached"),
         }],
         ..PLAIN
     },
