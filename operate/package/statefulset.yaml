@@ -56,6 +56,8 @@ spec:
         runAsNonRoot: true
         fsGroup: 9092
         fsGroupChangePolicy: OnRootMismatch
+        # This one forbids io_uring. For that, copy seccomp.json to /var/lib/kubelet/seccomp/ringbolt.json on
+        # each machine, and write {type: Localhost, localhostProfile: ringbolt.json}.
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
@@ -66,7 +68,7 @@ spec:
             matchLabels: {app: ringbolt}
       containers:
         - name: ringbolt
-          image: ringbolt:0.1.0
+          image: ringbolt:0.2.0
           env:
             - name: RINGBOLT_NODE_ID
               valueFrom:
@@ -93,6 +95,8 @@ spec:
             - {name: RINGBOLT_SHARDS, value: "1"}
           resources:
             requests: {cpu: "1", memory: 2Gi}
+            # The broker sizes its cache and its limits by this.
+            limits: {memory: 2Gi}
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: admin, containerPort: 9644}
