@@ -216,6 +216,14 @@ def share_groups(ask, on):
     ask("DeleteShareGroupOffsets", [0], GroupId="my-here", Topics=starts[:1])
 
 
+def streams_groups(ask, on):
+    """The group "my-live" is of another type, so a request that passes all checks ends with another error."""
+    for case, names in [("", TOPICS[:2]), ("mixed", TOPICS)]:
+        ask("StreamsGroupHeartbeat", [1], case, GroupId="my-live", MemberId="m", RebalanceTimeoutMs=60_000, ActiveTasks=[], StandbyTasks=[],
+            WarmupTasks=[], Topology=dict(Subtopologies=[dict(SubtopologyId="0", SourceTopics=names)]))
+    ask("StreamsGroupDescribe", [1], GroupIds=TOPICS)
+
+
 def transactions(ask, on):
     ask("InitProducerId", [5], "idempotent", TransactionalId=None)
     ask("InitProducerId", [5], TransactionalId="my-live", TransactionTimeoutMs=60_000)
@@ -270,4 +278,4 @@ def login(ask, on):
     ask("SaslAuthenticate", [2], AuthBytes=b"\0super\0wrong")
 
 
-PROBES = [records, topics, configs, groups, share_groups, transactions, cluster, security, login]
+PROBES = [records, topics, configs, groups, share_groups, streams_groups, transactions, cluster, security, login]

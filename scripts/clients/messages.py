@@ -74,7 +74,8 @@ class Codec:
             return b"\xff"
         fields = [one for one in self.fields(field, kind) if "tag" not in one]
         each = (self.write(one, one["type"], value[one["name"]] if one["name"] in value else default(one)) for one in fields)
-        return b"".join(each) + b"\0" * self.flexible
+        is_nullable = kind == field["type"] and "nullableVersions" in field
+        return b"\1" * is_nullable + b"".join(each) + b"\0" * self.flexible
 
     def read(self, field, kind, reader):
         if kind in FORMS:

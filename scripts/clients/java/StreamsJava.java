@@ -3,7 +3,7 @@
 //   java -cp 'CLASSES:LIB/*' StreamsJava BOOTSTRAP PREFIX STATE_DIR REPLICAS
 //
 // PREFIX-lines → PREFIX-counts: each word with its number so far. PREFIX-left and PREFIX-right → PREFIX-joined: "left+right" of the
-// records of one key within a minute. Ends in good order when its standard input ends.
+// records of one key within a minute. Ends in good order when its standard input ends. GROUP_PROTOCOL=streams selects KIP-1071.
 
 import java.time.Duration;
 import java.util.Arrays;
@@ -31,8 +31,14 @@ public class StreamsJava {
         // Every single count comes out, so that one too many or too few is seen.
         config.put("statestore.cache.max.bytes", 0);
         config.put("commit.interval.ms", 100);
-        config.put("session.timeout.ms", 6000);
-        config.put("heartbeat.interval.ms", 500);
+        if ("streams".equals(System.getenv("GROUP_PROTOCOL"))) {
+            config.put("group.protocol", "streams");
+            // Nothing listens there, but the broker tells all members.
+            config.put("application.server", "localhost:" + (1 + ProcessHandle.current().pid() % 65_000));
+        } else {
+            config.put("session.timeout.ms", 6000);
+            config.put("heartbeat.interval.ms", 500);
+        }
         config.put("producer.transaction.timeout.ms", 10_000);
         config.put("auto.offset.reset", "earliest");
 
