@@ -373,15 +373,15 @@ impl<'a, E: Env> Scan<'a, E> {
     async fn run(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), OpenError> {
         let promised = Offset::new(checkpoint.map_or(0, |c| c.offset));
         let beyond = self.segments.front().is_some_and(|first| first.base > promised);
-        if let Some(c) = checkpoint.filter(|_| beyond && self.start == promised) {
+        if checkpoint.is_some() && beyond && self.start == promised {
             // Everything before the checkpoint was deleted, and the next segment's name is lost.
             self.drop_from(0).await?;
-            self.remember(c);
         }
         if self.segments.is_empty() {
             if self.start < promised {
                 return Err(self.gap(self.start, promised));
             }
+            checkpoint.into_iter().for_each(|c| self.remember(c));
             self.begin(promised, checkpoint).await?;
         } else {
             let at = self.position(checkpoint)?;

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use engine::batch::{BatchBuilder, NewRecord, check_trusted};
+use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, batches, check_trusted};
 use engine::config::LogConfig;
-use engine::env::sim::{End, Sim};
+use engine::env::sim::{Cut, End, Side, Sim};
 use engine::env::{Env, File, Open};
-use engine::ids::LeaderEpoch;
+use engine::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use engine::log::recovery::cases::Case;
-use engine::log::{Bounds, OpenError, Shared};
+use engine::log::{Bounds, OpenError, Prefix, Shared};
 
 use super::promise::{DIR, open};
 
@@ -94,5 +94,38 @@ fn a_forged_checksum_does_not_turn_a_torn_tail_into_damage() {
         segment.resize(len, 7);
         node.env().open(&path, Open::Write).unwrap().put(&segment, 0).unwrap();
         assert_eq!(open().is_ok(), is_torn);
+    }
+}
+
+/// A replica that begins at the end of its tier would store a retry twice.
+#[test]
+fn a_restart_from_a_prefix_keeps_its_producers_through_any_crash() {
+    let (id, config) = (ProducerId(7), LogConfig::default());
+    let producer = Producer { id, epoch: ProducerEpoch(0), base_sequence: Sequence::from_wire(0) };
+    let mut builder = BatchBuilder::new(u32::MAX).producer(producer);
+    builder.push(&NewRecord::default()).unwrap();
+    let bytes = builder.build().unwrap();
+    let crash = |step: u64, end: End| {
+        let sim = Sim::new(step);
+        let node = sim.node();
+        let open =
+            || node.run(open(&node.env(), &config, &Shared::new(Bounds::default()))).unwrap();
+        let (log, _) = open().unwrap();
+        let mut prefix = Prefix::new(config.producer_limits(), Offset::ZERO, None);
+        prefix.push(&batches(&bytes).next().unwrap().unwrap(), node.env().wall());
+        node.disk().cut_at(Cut { step: node.disk().steps() + step, side: Side::Before, end });
+        if node.run(log.restart_from(prefix)).is_some() {
+            return false;
+        }
+        for _ in 0..2 {
+            node.end(end);
+            let (log, _) = open().unwrap();
+            let is_known = log.with_producers(|all| all.knows(id));
+            assert_eq!(is_known, log.end().value() == 1, "{end:?} at step {step}");
+        }
+        true
+    };
+    for end in [End::Kill, End::PowerCut] {
+        assert!((0..).take_while(|step| crash(*step, end)).count() > 4);
     }
 }
