@@ -87,6 +87,8 @@ static SHAPES: &[(i16, Shape)] = shapes![
     share_group_offsets::DescribeShareGroupOffsetsRequest<'_>,
     share_group_offsets::AlterShareGroupOffsetsRequest<'_>,
     share_group_offsets::DeleteShareGroupOffsetsRequest<'_>,
+    streams_group_heartbeat::StreamsGroupHeartbeatRequest<'_>,
+    streams_group_describe::StreamsGroupDescribeRequest<'_>,
     links::DescribeLinksRequest,
     links::AlterLinkRequest<'_>,
     health::DescribeHealthRequest,
