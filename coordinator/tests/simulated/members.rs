@@ -393,6 +393,7 @@ fn records_of_a_newer_kind_wait_for_their_metadata_version() {
         ("group.version", 0, 1),
         (METADATA_VERSION, 7, 25),
         ("share.version", 0, 0),
+        ("streams.version", 0, 0),
     ] {
         old.features.insert(name.into(), FeatureRange { min, max });
     }
