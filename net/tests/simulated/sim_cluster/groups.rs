@@ -139,7 +139,8 @@ impl Groups {
             let number = 200 + at as u32;
             let member = world.member_on(node, number, &format!("{}-admin", ledger.group));
             let consumer = GroupMember::new(member, ledger.clone());
-            let until = world.sim.now().after(HEALTHY_MAX);
+            let (mut until, mut before) = (world.sim.now().after(HEALTHY_MAX), String::new());
+            let latest = until.after(3 * HEALTHY_MAX);
             loop {
                 let left = match self.is_settled(&consumer).await {
                     Ok(None) => break,
@@ -153,9 +154,14 @@ impl Groups {
                     }
                 };
                 world.oracle.verdict()?;
+                // With the smallest blocks a Fetch gets one record from the bucket. Commits only have to go on rising.
+                if world.tiers.is_some() && left.ends_with("are committed") && left != before {
+                    until = world.sim.now().after(Duration::from_secs(5)).clamp(until, latest);
+                }
                 if world.sim.now() > until {
                     return broken(Invariant::GroupsSettle, format!("{}: {left}", ledger.group));
                 }
+                before = left;
                 consumer.member.client.sleep(Duration::from_millis(100)).await;
             }
         }

@@ -131,7 +131,7 @@ pub struct World {
     copies: Option<Copies>,
     link: Option<Link>,
     shares: Option<Shares>,
-    tiers: Option<Tiers>,
+    pub tiers: Option<Tiers>,
     /// The client that changes settings, where there is one.
     pub operator: Option<Operator>,
     /// The client that deletes records of the operator's topic, and how often that was acknowledged.
