@@ -57,9 +57,10 @@ impl Copies {
         for partition in 0..TOPICS[0].partitions as i32 {
             let member = world.member_on(node, 400 + partition as u32, "auditor");
             let mut seen = Seen::default();
-            let until = world.sim.now().after(HEALTHY_MAX);
+            let mut until = world.sim.now().after(HEALTHY_MAX);
             loop {
                 world.oracle.verdict()?;
+                let before = seen.tags.len();
                 let place = Place { topic: 0, partition };
                 let compared = async {
                     member.refresh().await?;
@@ -95,6 +96,10 @@ impl Copies {
                         "it cannot be read".to_owned()
                     }
                 };
+                // With the smallest blocks a Fetch gets one record from the bucket. The copy only has to go on growing.
+                if world.tiers.is_some() && seen.tags.len() > before {
+                    until = until.max(world.sim.now().after(std::time::Duration::from_secs(5)));
+                }
                 if world.sim.now() > until {
                     let how = format!("partition {partition} of the copy: {left}");
                     return broken(Invariant::NoHangingTransaction, how);
