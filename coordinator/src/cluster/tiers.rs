@@ -48,6 +48,8 @@ pub enum TierMutant {
     RestartsWithoutProducers,
     /// A new leader takes the entry for sealed.
     InheritsSeal,
+    /// The next leader tells its offsets before it has begun at the tier's end.
+    AnswersBeforeItLeads,
 }
 
 /// The tier of one partition.

@@ -283,6 +283,7 @@ fn tier_mutants_are_caught() {
         (IgnoresFetchSize, "FetchIsBounded"),
         (RestartsWithoutProducers, "SameAnswer"),
         (InheritsSeal, "Restorable"),
+        (AnswersBeforeItLeads, "Restorable"),
     ];
     for (mutant, invariant) in all.into_iter().filter(|it| format!("{:?}", it.0).contains(&wanted))
     {

@@ -158,6 +158,14 @@ impl Query {
             | Query::Producers(id) => *id,
         }
     }
+
+    /// Whether the answer depends on what the leader knows: the high watermark, or the end of its epoch.
+    fn is_for_leader(&self) -> bool {
+        matches!(
+            self,
+            Query::FindOffset { .. } | Query::EndOfEpoch { .. } | Query::DeleteBefore { .. }
+        )
+    }
 }
 
 /// Lets queries by the high watermark see the records that were acknowledged with acks=1 before them. The journal
@@ -185,6 +193,12 @@ pub(crate) async fn await_syncs<E: NetEnv>(partitions: &Partitions<E>, asks: &[Q
 /// Runs a query on the shard that owns the partition.
 pub async fn tell<E: NetEnv>(partitions: &Rc<Partitions<E>>, ask: Query) -> QueryResult {
     let partition = partitions.get(ask.partition()).await;
+    // The image may name this broker before its replica can lead, such as one that lacks uploaded records.
+    let is_early = |it: &Partition<E>| {
+        ask.is_for_leader() && !it.is_leader() && !is_active(TierMutant::AnswersBeforeItLeads)
+    };
+    let partition =
+        partition.and_then(|it| if is_early(&it) { Err(Unavailable::NotLeader) } else { Ok(it) });
     match ask {
         Query::Size(_) => QueryResult::Size(partition.map(|partition| {
             let log = partition.log();

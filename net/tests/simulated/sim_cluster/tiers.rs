@@ -343,6 +343,13 @@ impl Tiers {
                 }
             };
             heir.insist(restore).await?;
+            let latest =
+                async || heir.to_leader(topic).await?.offset_at(topic, list_offsets::LATEST).await;
+            let (latest, end) = (heir.insist(latest).await?, sealed.frontier().to_wire());
+            if latest < end {
+                let how = format!("{topic} is said to end at {latest}, before {end}");
+                return broken(Invariant::Restorable, how);
+            }
             let mut both = Vec::new();
             for cluster in [member, &heir] {
                 let read = async || {
@@ -352,7 +359,6 @@ impl Tiers {
             }
             let [old, new] = &mut both[..] else { unreachable!() };
             // The copy may have grown since. A transaction that is open at the end gets a marker behind it.
-            let end = sealed.frontier().to_wire();
             for it in [&mut *old, &mut *new] {
                 let below =
                     batches(&it.bytes).flatten().filter(|it| it.next_offset().to_wire() <= end);
