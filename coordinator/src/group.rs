@@ -20,7 +20,7 @@
 //! The machine knows nothing of the wire protocol, which `net` handles. Requests bring it the
 //! current topics and the groups' own settings ([`consumer::topics::View`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Bound;
 use std::rc::Rc;
@@ -96,6 +96,8 @@ pub struct Soft {
     share_targets: BTreeMap<Rc<str>, share::members::Target>,
     /// Streams groups with members.
     streams: BTreeMap<Rc<str>, streams::Live>,
+    /// The share and streams groups whose members have the longest session, until a heartbeat brings the group's own.
+    untimed: BTreeSet<Rc<str>>,
     /// The topics as the newest request showed them, and what is known of regular expressions.
     topics: View,
     /// The regular expressions of consumer groups, by group, where there are any …

@@ -26,6 +26,13 @@ impl<A: Clone + Ord> Timers<A> {
         self.by_time.insert((at, alarm));
     }
 
+    /// Brings it forward to `at`, if it is set to a later time.
+    pub(crate) fn hasten(&mut self, alarm: A, at: Instant) {
+        if self.at(&alarm).is_some_and(|before| at < before) {
+            self.set(alarm, at);
+        }
+    }
+
     /// Unsets it, if it was set.
     pub fn unset(&mut self, alarm: &A) {
         if let Some(before) = self.by_alarm.remove(alarm) {

@@ -11,6 +11,7 @@
 //! * **OneActive**: a task moves only after its owner has revoked it or is fenced.
 //! * **OneRole**: no two members of a process have the same task.
 //! * **CommitByTask**: an older epoch may commit only for a task that its member has held since.
+//! * **DeadInTime**: a silent member is removed one session after its coordinator has heard of the group, at the latest.
 //! * **Converges**: once faults end, each task has an owner, and each stateful one its standbys.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,15 +95,18 @@ pub enum Mutant {
     AssignmentEpochIgnored,
     /// A new coordinator does not watch the sessions of the members that it finds.
     SessionsNotTakenUp,
+    /// It gives them the longest session, also once it knows their group's own.
+    LongestSessionKept,
 }
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Mutant; 4] = [
+    pub const ALL: [Mutant; 5] = [
         Mutant::RevokingIsReleased,
         Mutant::ProcessIgnored,
         Mutant::AssignmentEpochIgnored,
         Mutant::SessionsNotTakenUp,
+        Mutant::LongestSessionKept,
     ];
 }
 

@@ -122,8 +122,14 @@ fn members_share_a_partition_and_survive_a_failover() {
     f.g.fail_over();
     assert_eq!(f.beat("b", 2, &[]).map(|it| (it.epoch, it.assignment)), Ok((2, None)));
     assert_eq!(f.g.hard.shares, stored);
+    f.g.pass_ms(44_000);
+    assert!(f.beat("b", 2, &[]).is_ok());
+    f.g.pass_ms(1_000);
+    assert_eq!(f.beat("a", 2, &[]), Err(Fault::UnknownMemberId), "the group's own session");
+
+    // Without a heartbeat the new coordinator does not know that session, and waits for the longest.
+    f.g.fail_over();
     f.g.pass_ms(59_000);
-    assert_eq!(f.beat("b", 2, &[]), Err(Fault::UnknownMemberId));
     assert_eq!(f.states(), ["Stable"]);
     f.g.pass_ms(1_000);
     assert_eq!(f.states(), ["Empty"]);

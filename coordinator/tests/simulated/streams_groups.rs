@@ -150,8 +150,12 @@ impl World {
 
     fn converge(&mut self) {
         self.clients.insert("s".into(), Client::default());
-        for _ in 0..20 {
+        for round in 0..20 {
             self.pass(5_000);
+            if 5 * round > self.f.settings.session.as_secs() {
+                let mut members = self.f.g.hard.streams["g"].members.keys();
+                assert!(members.all(|id| self.clients.contains_key(&**id)), "DeadInTime");
+            }
             for id in Vec::from_iter(self.clients.keys().cloned()) {
                 self.beat(&id, false);
                 self.act(&id);

@@ -200,7 +200,14 @@ pub(super) fn heartbeat(
     if known != Some(&member) {
         decision.record(Change::Member(id.clone(), Some(member)));
     }
-    soft.timers.set(Alarm::ShareSession(decision.name.clone(), id), now.after(beat.times.session));
+    let (alarm, session_end) =
+        (|id| Alarm::ShareSession(decision.name.clone(), id), now.after(beat.times.session));
+    soft.timers.set(alarm(id), session_end);
+    if soft.untimed.remove(&decision.name) {
+        for id in decision.group.iter().flat_map(|group| group.members.keys()) {
+            soft.timers.hasten(alarm(id.clone()), session_end);
+        }
+    }
     Ok(reply)
 }
 
@@ -248,6 +255,7 @@ fn remove(decision: &mut Decision<'_>, soft: &mut Soft, id: &Rc<str>) {
     soft.timers.unset(&Alarm::ShareSession(decision.name.clone(), id.clone()));
     if group.members.len() == 1 {
         soft.share_targets.remove(&decision.name);
+        soft.untimed.remove(&decision.name);
     }
 }
 
@@ -263,12 +271,13 @@ pub(in crate::group) fn on_silence(
 }
 
 /// Starts the sessions of the members that a new coordinator finds. Their groups' own timeouts are not known yet,
-/// so each gets the longest.
+/// so each gets the longest, until a heartbeat of its group arrives.
 pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Soft) {
     let until = seen.at.now.after(Duration::from_millis(seen.config.share.session_ms.max.into()));
     for (name, group) in &seen.hard.shares {
         for id in group.members.keys() {
             soft.timers.set(Alarm::ShareSession(name.clone(), id.clone()), until);
+            soft.untimed.insert(name.clone());
         }
     }
 }

@@ -305,6 +305,12 @@ impl Decision<'_> {
         topology: &Arc<Topology>,
     ) -> HeartbeatReply {
         let (group, now, settings) = (self.group, self.seen.at.now, beat.settings);
+        let session_end = now.after(settings.session);
+        if soft.untimed.remove(&self.name)
+            && armed(self.seen.config.streams.mutant) != Some(Mutant::LongestSessionKept)
+        {
+            group.members.keys().for_each(|id| soft.timers.hasten(self.alarm(id), session_end));
+        }
         let known = self.stored_id.and_then(|id| group.members.get(id));
         let member = beat.member_after(known);
         let before = self.stored_id.map(|id| group.current[id].clone()).unwrap_or_default();
@@ -388,7 +394,6 @@ impl Decision<'_> {
             == (&before.revoking, &before.revoking_standby);
         let revoke_by = report.revoke_by.filter(|_| is_same).unwrap_or(now.after(timeout));
         report.revoke_by = current.is_revoking().then_some(revoke_by);
-        let session_end = now.after(settings.session);
         soft.timers.set(
             self.alarm(&self.id),
             report.revoke_by.map_or(session_end, |it| it.min(session_end)),
@@ -582,6 +587,7 @@ fn remove(
     soft.timers.unset(&Alarm::StreamsMember(name.clone(), id.clone()));
     if group.members.len() == 1 {
         soft.streams.remove(name);
+        soft.untimed.remove(name);
     } else if let Some(live) = soft.streams.get_mut(name) {
         live.reports.remove(id);
         live.target.iter_mut().for_each(|target| _ = target.tasks.remove(id));
@@ -603,7 +609,7 @@ pub(in crate::group) fn on_timeout(
 }
 
 /// Starts the sessions of the members that a new coordinator finds. Their groups' own timeouts are not known yet,
-/// so each gets the longest.
+/// so each gets the longest, until a heartbeat of its group arrives.
 pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Soft) {
     let config = &seen.config.streams;
     let until = seen.at.now.after(Duration::from_millis(config.session_ms.max.into()));
@@ -615,6 +621,7 @@ pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Soft) {
     {
         for id in group.members.keys() {
             soft.timers.set(Alarm::StreamsMember(name.clone(), id.clone()), until);
+            soft.untimed.insert(name.clone());
         }
     }
 }
