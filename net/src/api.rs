@@ -42,6 +42,7 @@ pub mod quorum;
 pub mod quotas;
 pub mod reassignments;
 pub mod refusals;
+pub(crate) mod releases;
 mod restore;
 pub mod share_fetch;
 pub mod share_groups;

@@ -41,7 +41,7 @@ pub use error::{Error, Result, check};
 pub use fetch::{DECODED_BYTES_MAX, FetchOptions, Fetched, Record};
 pub use group_member::GroupMember;
 pub use groups::{Group, GroupListing, Member};
-pub use healing::{Damaged, DirProgress, Healing};
+pub use healing::{Damaged, DirProgress, Healing, Release};
 pub(crate) use health::slower_than;
 pub use health::{
     Finding, ReachedLimit, Severity, Snapshot, USED_PERCENT_MAX, health, health_with,

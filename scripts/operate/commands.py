@@ -40,6 +40,19 @@ def trial_controller() -> None:
     ok("Kafka's tools work with --bootstrap-controller, and upgrade to release 4.4")
 
 
+def trial_versions() -> None:
+    cluster = Cluster(2)
+    cluster[1].settings |= {"process.roles": "controller", "listeners": f"CONTROLLER://{cluster[1].controller}"}
+    del cluster[1].settings["inter.broker.listener.name"]
+    cluster.env["RINGBOLT_BOOTSTRAP_SERVER"] = cluster[2].address
+    with cluster:
+        release = run("--version").split(" ", 1)[1].strip()
+        until(lambda: re.search(rf"CONTROLLER +VERSION *\n +1 +{re.escape(release)}", cluster.run("cluster", "status")), "its version")
+        told = until(lambda: [it for it in cluster.json("cluster", "status")["controllers"] if it["version"]], "its version in JSON")
+        assert [f"{it['id']}: {it['version']} ({it['commit']})" for it in told] == [f"1: {release}"], told
+    ok("the status has the version of a dedicated controller")
+
+
 def trial_stores() -> None:
     cluster, port = Cluster(), free_port()
     node, first, second = cluster[1], cluster.home / "first.pem", FIXTURES / "keytool.p12"
@@ -177,5 +190,5 @@ def trial_temporary() -> None:
     ok("two temporary brokers run side by side, and leave nothing")
 
 
-for trial in sys.argv[1:] or ["controller", "stores", "group", "transactions", "temporary"]:
+for trial in sys.argv[1:] or ["controller", "versions", "stores", "group", "transactions", "temporary"]:
     globals()[f"trial_{trial}"]()

@@ -129,7 +129,8 @@ class Cluster:
                 node.wait()
             if len(self.nodes) > 1:
                 states = lambda: [it["state"] for it in self.json("cluster", "status")["brokers"]]
-                until(lambda: states() == ["up"] * len(self.nodes), "all brokers")
+                brokers = [node for node in self if "broker" in node.settings["process.roles"]]
+                until(lambda: states() == ["up"] * len(brokers), "all brokers")
         except BaseException:
             self.__exit__(True)
             raise

@@ -90,7 +90,7 @@ pub async fn dispatch<E: NetEnv>(
         10_005 => share_peers::inspect(shard, context, body).await,
         10_006 => share_peers::append_dead_letters(shard, context, body).await,
         10_007 => health::read_replica(shard, context, body).await,
-        10_102 => health::describe(shard, context, body),
+        10_102 => Box::pin(health::describe(shard, context, body)).await,
         10_103 => health::start_scrub(shard, context, body),
         10_104 => Box::pin(restore::list(shard, context, body)).await,
         10_105 => Box::pin(restore::restore(shard, context, body)).await,

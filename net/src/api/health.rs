@@ -7,6 +7,7 @@ use engine::ids::{Offset, PartitionIndex, TopicPartition};
 use engine::log::repair::Unserved;
 
 use super::context::RequestContext;
+use super::releases;
 use crate::broker::log_dirs::LogDir;
 use crate::broker::shard::{Shard, scrubber};
 use crate::env::NetEnv;
@@ -17,7 +18,7 @@ use crate::wire::health::{
 use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// Answers DescribeHealth from memory, so a stalled disk cannot delay it.
-pub fn describe<E: NetEnv>(
+pub async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -26,6 +27,8 @@ pub fn describe<E: NetEnv>(
     if let Err(error_code) = context.authorize(Operation::Describe, Resource::Cluster) {
         return Ok(context.encode(&DescribeHealthResponse { error_code, ..Default::default() }));
     }
+    let controllers =
+        if request.asks_controllers { releases::of_controllers(shard).await } else { Vec::new() };
     let (image, health) = (shard.image(), &shard.options().metrics.health);
     let damaged = health.damaged().clone().into_iter().filter_map(|(id, why)| {
         let topic = image.topic_by_id(id.topic)?.name.to_string().into();
@@ -60,8 +63,8 @@ pub fn describe<E: NetEnv>(
             .map(|it| BucketFault { cause: it.cause.name().into(), message: it.message.into() })
             .collect(),
         tiers: tiers.collect(),
-        version: env!("CARGO_PKG_VERSION").into(),
-        commit: crate::metrics::COMMIT.get().copied().unwrap_or_default().into(),
+        controllers: controllers.into(),
+        ..releases::own()
     }))
 }
 

@@ -10,7 +10,7 @@ use coordinator::runtime::RequestError;
 use crate::api::admin::Undecided;
 use crate::api::context::RequestContext;
 use crate::api::describe_configs::{Describer, Sources};
-use crate::api::{api_versions, cluster, features, quorum};
+use crate::api::{api_versions, cluster, features, quorum, releases};
 use crate::broker::shard::Options;
 use crate::cluster::upgrade;
 use crate::config::dynamic::Dynamic;
@@ -22,18 +22,20 @@ use crate::wire::describe_cluster::{
 };
 use crate::wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
 use crate::wire::describe_quorum::DescribeQuorumRequest;
+use crate::wire::health::DescribeHealthRequest;
 use crate::wire::unregister_broker::UnregisterBrokerRequest;
 use crate::wire::update_features::UpdateFeaturesRequest;
 use crate::wire::{DecodeError, Encoded, ErrorCode, Message, Reader};
 
 /// The keys of these APIs.
-pub(super) const SERVED: [i16; 6] = [
+pub(super) const SERVED: [i16; 7] = [
     API_VERSIONS,
     DescribeConfigsRequest::KEY,
     DescribeQuorumRequest::KEY,
     UpdateFeaturesRequest::KEY,
     DescribeClusterRequest::KEY,
     UnregisterBrokerRequest::KEY,
+    DescribeHealthRequest::KEY,
 ];
 
 /// Answers a request of one of the [`SERVED`] APIs.
@@ -79,6 +81,10 @@ pub(super) async fn answer<E: NetEnv>(
             }
             Ok(context
                 .encode(&DescribeConfigsResponse { results: results.into(), ..Default::default() }))
+        }
+        DescribeHealthRequest::KEY => {
+            DescribeHealthRequest::decode(&mut body, context.version)?;
+            Ok(context.encode(&releases::own()))
         }
         UpdateFeaturesRequest::KEY => features::update(context, body, decide).await,
         UnregisterBrokerRequest::KEY => cluster::unregister(context, body, decide).await,

@@ -46,6 +46,7 @@ use crate::transport::inbox::Inbox;
 use crate::transport::link::{Link, LinkError};
 use crate::wire::apis::API_VERSIONS;
 use crate::wire::control::{ControlRequest, ControlResponse};
+use crate::wire::health::DescribeHealthRequest;
 use crate::wire::metadata_fetch::{MetadataFetchRequest, MetadataFetchResponse};
 use crate::wire::quorum::{QuorumRequest, QuorumResponse};
 use crate::wire::quorum_change::{QuorumChangeRequest, QuorumChangeResponse};
@@ -271,8 +272,11 @@ impl<E: NetEnv> Server<E> {
         frame: &Frame,
     ) -> Result<Encoded, String> {
         let mut reader = Reader::new(frame);
-        let header =
-            RequestHeader::decode_from_peer(&mut reader).map_err(|error| error.to_string())?;
+        let header = match reader.clone().i16() {
+            Ok(DescribeHealthRequest::KEY) => RequestHeader::decode(&mut reader),
+            _ => RequestHeader::decode_from_peer(&mut reader),
+        };
+        let header = header.map_err(|error| error.to_string())?;
         self.authorize(client, &header)?;
         let (version, number) = (header.version, header.correlation_id);
         let malformed = |error: crate::wire::DecodeError| format!("{}: {error}", header.api.name);

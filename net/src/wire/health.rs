@@ -41,6 +41,8 @@ message! {
     {
         /// Most damaged replicas to list.
         damaged_max: i32 = 1_000,
+        /// Whether the broker also asks the dedicated controllers for their releases.
+        asks_controllers: bool,
     }
 
     /// The troubles of one broker. Its counts begin at its start.
@@ -74,6 +76,19 @@ message! {
         /// The tiered topics of which it leads partitions.
         tiers: Array<'a, TierOfTopic<'a>>,
         /// The broker's release.
+        version: Cow<'a, str>,
+        /// The commit that it was built from.
+        commit: Cow<'a, str>,
+        /// The dedicated controllers that have answered it.
+        controllers: Array<'a, ReleaseOfNode<'a>>,
+    }
+
+    /// What another node runs.
+    #[non_exhaustive]
+    pub struct ReleaseOfNode<'a> {
+        /// Its id.
+        node_id: i32,
+        /// Its release.
         version: Cow<'a, str>,
         /// The commit that it was built from.
         commit: Cow<'a, str>,

@@ -41,6 +41,16 @@ pub struct Healing {
     pub commit: String,
 }
 
+/// What a node runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Release {
+    /// Its version.
+    pub version: String,
+    /// The commit that it was built from.
+    pub commit: String,
+}
+
 /// How one log directory writes, and its scrub.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -116,6 +126,19 @@ impl Admin {
             all.insert(broker.id, self.healing_of(broker.id));
         }
         all
+    }
+
+    /// The releases of the dedicated controllers, by id, as one broker hears them. One that is silent or older than 0.2.0 has none.
+    pub fn controller_releases(&mut self, broker: i32) -> Result<BTreeMap<i32, Release>> {
+        let mut request = DescribeHealthRequest::default();
+        (request.damaged_max, request.asks_controllers) = (0, true);
+        self.call_extension(To::Broker(broker), &request, |response| {
+            check(response.error_code, None)?;
+            let each = response.controllers.iter().map(|it| {
+                (it.node_id, Release { version: it.version.into(), commit: it.commit.into() })
+            });
+            Ok(each.collect())
+        })
     }
 
     fn healing_of(&mut self, id: i32) -> Result<Healing> {

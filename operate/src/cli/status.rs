@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::output::{list, or_dash, progress, table};
 use super::{Connection, Exit, Outcome};
 use crate::admin::{
-    Each, Error, Finding, Healing, Severity, Snapshot, TierBytes, health_with, slower_than,
+    Admin, Each, Error, Finding, Healing, Severity, Snapshot, TierBytes, health_with, slower_than,
 };
 use crate::units::{bytes, count, duration, plural};
 
@@ -127,7 +127,8 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
             list(untold)
         );
     }
-    let text = [
+    let (controllers, controller_table) = controllers(&mut admin, &snapshot, &healing);
+    let mut text = vec![
         head,
         table(
             [
@@ -151,15 +152,38 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
         },
         findings(&found),
     ];
+    text.splice(2..2, controller_table);
     let value = json!({
         "id": cluster.id, "topics": topics, "partitions": partitions, "brokers": brokers,
         "quorum": snapshot.quorum, "reassignments": snapshot.reassignments, "findings": found,
-        "tiers": tiers,
+        "tiers": tiers, "controllers": controllers,
     });
     connection.show(&value, text.join("\n\n"))?;
     let is_critical = found.iter().any(|it| it.severity == Severity::Critical);
     let is_behind = found.iter().any(|it| FAILING_WARNINGS.contains(&it.kind));
     if check && (is_critical || is_behind) { Err(Exit(1).into()) } else { Ok(()) }
+}
+
+/// The voters that are no brokers, for programs and, if there are any, for people.
+fn controllers(
+    admin: &mut Admin,
+    snapshot: &Snapshot,
+    healing: &Each<i32, Healing>,
+) -> (Vec<Value>, Option<String>) {
+    let voters = snapshot.quorum.iter().flat_map(|it| &it.voters).map(|it| it.id);
+    let ids = Vec::from_iter(voters.filter(|id| snapshot.cluster.broker(*id).is_none()));
+    let asked = healing.iter().find(|(_, told)| !ids.is_empty() && told.is_ok());
+    let releases =
+        asked.and_then(|(id, _)| admin.controller_releases(*id).ok()).unwrap_or_default();
+    let values = ids.iter().map(|id| {
+        let (version, commit) = releases.get(id).map(|it| (&it.version, &it.commit)).unzip();
+        json!({ "id": id, "version": version, "commit": commit })
+    });
+    let rows = ids.iter().map(|id| {
+        let release = releases.get(id).map(|it| format!("{} ({})", it.version, it.commit));
+        [id.to_string(), or_dash(release)]
+    });
+    (values.collect(), (!ids.is_empty()).then(|| table([">CONTROLLER", "VERSION"], rows)))
 }
 
 /// The bytes of one copy by tier, for people.
