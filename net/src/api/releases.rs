@@ -1,4 +1,4 @@
-//! What this node and the dedicated controllers run. Operators may have no way to a controller's listener, so a broker asks.
+//! The releases of this node and of the dedicated controllers. Operators may have no way to a controller's listener, so a broker asks.
 
 use std::cell::RefCell;
 use std::time::Duration;

@@ -83,7 +83,7 @@ message! {
         controllers: Array<'a, ReleaseOfNode<'a>>,
     }
 
-    /// What another node runs.
+    /// The release of another node.
     #[non_exhaustive]
     pub struct ReleaseOfNode<'a> {
         /// Its id.

@@ -41,7 +41,7 @@ pub struct Healing {
     pub commit: String,
 }
 
-/// What a node runs.
+/// The release of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Release {
