@@ -6,7 +6,7 @@
 //! |---|---|
 //! | a small request or response | passes, so that nothing blocks heartbeats |
 //! | a large request | waits; one at a time goes on, so that half-arrived ones cannot wait for each other |
-//! | one that is longer than the reserve | also waits for its part of the whole broker's [`LongRequests`] |
+//! | one that is longer than the reserve | also waits for its part of the whole broker's `LongRequests` |
 //! | a Fetch response | shrinks: [`Account::fetch_bytes_max`] |
 //! | any other response | is sent up to twice the capacity: [`Account::takes`] |
 //!

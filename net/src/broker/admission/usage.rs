@@ -1,7 +1,7 @@
 //! How much of their quotas clients have used.
 //!
 //! A quota holds for the whole broker, so all shards share these counters behind a lock. Requests for records
-//! do not take it: they charge their [shard](super::shard_usage).
+//! do not take it: they charge their shard, in `shard_usage`.
 //!
 //! A counter is the time at which all charges so far are paid off at the quota's rate (the generic cell
 //! rate algorithm, ITU-T I.371). Kafka averages over eleven windows of a second instead, which lets a
