@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::cluster::features::STREAMS_VERSION;
 use coordinator::controller::{FeatureUpdate, Refusal, Reply, Request, UpgradeKind};
 
 use super::admin;
@@ -23,7 +24,28 @@ pub async fn update_features<E: NetEnv>(
     context: RequestContext<'_>,
     body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    update(context, body, admin::through(shard)).await
+    update(context, body, async |request, millis| decide_checked(shard, request, millis).await)
+        .await
+}
+
+/// A controller of f34460d reports success for `streams.version=1`, and leaves that feature off.
+async fn decide_checked<E: NetEnv>(
+    shard: &Shard<E>,
+    request: Request,
+    millis: i32,
+) -> Result<Reply, admin::Undecided> {
+    let enables_streams = matches!(&request, Request::UpdateFeatures { updates, validate_only: false }
+        if updates.iter().any(|it| it.name == STREAMS_VERSION && it.level > 0));
+    let reply = admin::through(shard)(request, millis).await?;
+    let is_done = matches!(reply, Reply::UpdatedFeatures(Ok(())));
+    if enables_streams && is_done && shard.image().cluster().feature(STREAMS_VERSION) == 0 {
+        let message = format!(
+            "The active controller does not support {STREAMS_VERSION}, and has left it off. Other \
+             changes of this request are made. Upgrade all nodes first."
+        );
+        return Err((ErrorCode::InvalidUpdateVersion, message));
+    }
+    Ok(reply)
 }
 
 /// The same on a node that has the controller `decide`, within so many milliseconds.

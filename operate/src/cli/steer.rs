@@ -115,8 +115,10 @@ fn features(admin: &mut Admin) -> Outcome<Vec<Feature>> {
     let each = progress("Asking the brokers", |_| {
         admin.each_broker(|admin, id| admin.features(To::Broker(id)))
     })?;
-    let mut each = all(each)?;
-    let mut shared = each.pop_first().unwrap_or_default().1;
+    let each = all(each)?;
+    let mut shared: Vec<Feature> = each.values().flatten().cloned().collect();
+    shared.sort_by(|a, b| a.name.cmp(&b.name));
+    shared.dedup_by(|a, b| a.name == b.name);
     for feature in &mut shared {
         for others in each.values() {
             let other = others.iter().find(|it| it.name == feature.name);
@@ -125,7 +127,6 @@ fn features(admin: &mut Admin) -> Outcome<Vec<Feature>> {
                 (feature.level.max(level), feature.min.max(min), feature.max.min(max));
         }
     }
-    shared.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(shared)
 }
 
@@ -145,6 +146,10 @@ impl Upgrade {
                     found.max
                 ),
             );
+        }
+        // Release f34460d reports success for streams.version, which it lacks.
+        if found.max == 0 && to > 0 {
+            return Err(format!("some brokers do not support {feature}: upgrade them first").into());
         }
         let mut update = |validate_only| {
             let feature_updates =
