@@ -36,6 +36,7 @@ class History:
     def __init__(self) -> None:
         self.committed: list[str] = []
         self.rounds = 0
+        self.written = 0
 
     def extend(self, cluster: Cluster, rounds: int = 4) -> None:
         producers = [m.producer(cluster.bootstrap, {"transactional.id": f"writer-{n}", "log_level": 0}) for n in range(2)]
@@ -52,12 +53,13 @@ class History:
                     producer.produce(TOPIC, value, partition=n % PARTITIONS)
                 assert producer.flush(90) == 0
                 self.committed += values * commits
+                self.written += sum(map(len, values))
             for number, producer in enumerate(producers):
                 (producer.commit_transaction if (self.rounds + number) % 3 > 0 else producer.abort_transaction)(90)
 
     def check(self, cluster: Cluster, after: str) -> None:
         """The disks have nothing by then."""
-        until(lambda: tiers(cluster)["waiting_bytes"] == tiers(cluster)["local_bytes"] == 0, "the upload and eviction of all")
+        await_eviction(cluster, self.written)
         count, bootstrap = str(len(self.committed)), cluster.bootstrap
         java = ["java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
                 "-cp", f"{m.installed('java')}/lib/*", "org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server",
@@ -83,6 +85,15 @@ def tiers(cluster: Cluster) -> Any:
     status = cluster.json("cluster", "status")
     assert status["tiers"] and all(it["state"] == "up" and not it["out_of_sync"] for it in status["brokers"]), status
     return status["tiers"]
+
+
+def await_eviction(cluster: Cluster, written: int) -> None:
+    """Until the disks are empty. The figures lag, so those from before the last write are known by their fewer remote bytes."""
+    def is_done() -> bool:
+        figures = tiers(cluster)
+        return bool(figures["remote_bytes"] >= written and figures["waiting_bytes"] == figures["local_bytes"] == 0)
+
+    until(is_done, f"the upload and eviction of {written} bytes")
 
 
 def kinds(cluster: Cluster) -> set[str]:
@@ -200,7 +211,7 @@ def trial_faults() -> None:
             Cluster(1, {"remote.log.storage.system.enable": "true", "rsm.config.storage.root": root} | QUICK) as cluster:
         cluster.run("topic", "create", TOPIC, "-p", 1, *TIERED)
         cluster.run("produce", TOPIC, input="one\ntwo\n")
-        until(lambda: tiers(cluster)["remote_bytes"] > 0 == tiers(cluster)["local_bytes"], "the eviction")
+        await_eviction(cluster, len("onetwo"))
         (file,) = Path(root).glob("data/*/*/0/*.log")
         intact = file.read_bytes()
         reader = m.consumer(cluster.bootstrap)
@@ -257,9 +268,6 @@ def trial_settings() -> None:
         def configure(*settings: str, code: int = 0) -> str:
             return str(cluster.run("config", "set", "--topic", TOPIC, *settings, code=code))
 
-        def evicted() -> bool:
-            return bool(tiers(cluster)["remote_bytes"] > 0 == tiers(cluster)["local_bytes"])
-
         def start() -> int:
             return m.bounds(cluster.bootstrap, TOPIC)[0]
 
@@ -270,13 +278,13 @@ def trial_settings() -> None:
         assert tiers(cluster)["local_bytes"] > 3_000_000
         cluster.run("config", "set", "--cluster", "remote.log.manager.copy.max.bytes.per.second=50000000")
         configure("local.retention.ms=1s")
-        until(evicted, "the eviction")
+        await_eviction(cluster, 3_000_000)
         assert "compact" in configure("cleanup.policy=compact", code=1)
         ok("a topic is tiered with the records that it has, and its disk follows the local retention")
 
         second = datetime.now(UTC).isoformat(timespec="milliseconds")
         cluster.run("produce", TOPIC, input=values(3000, 6000))
-        until(evicted, "the eviction")
+        await_eviction(cluster, 6_000_000)
         assert cluster.run("consume", TOPIC, "--since", second) == values(3000, 6000)
         cluster.run("config", "set", "--group", "workers", "share.auto.offset.reset=earliest")
         assert cluster.run("consume", TOPIC, "--share-group", "workers", "-n", 6000) == values(0, 6000)
@@ -295,9 +303,10 @@ def trial_settings() -> None:
             cluster.run("produce", TOPIC, input=values(count * 3000 - 3000, count * 3000))
             # Three upload intervals.
             time.sleep(3)
-            assert tiers(cluster)["remote_bytes"] == uploaded and cluster.run("consume", TOPIC) == values(0, count * 3000), hold
+            assert (figures := tiers(cluster))["remote_bytes"] == uploaded, (hold, uploaded, figures)
+            assert cluster.run("consume", TOPIC) == values(0, count * 3000), hold
             configure("local.retention.ms=1s", *release)
-            until(evicted, "the eviction")
+            await_eviction(cluster, count * 3_000_000)
         ok("a copy lag and remote.log.copy.disable hold uploads back until they are lifted")
 
         cluster.run("topic", "trim", TOPIC, "--to-offset", 1500, "--yes")
