@@ -142,9 +142,19 @@ impl Checkpoint {
     /// The newest whole checkpoint in a directory, durable now. An error if a slot belongs to
     /// another partition than `identity`.
     pub async fn read<E: Env>(env: &E, dir: &Path, identity: TopicPartition) -> io::Result<Slots> {
+        Checkpoint::read_with(env, dir, identity, true).await
+    }
+
+    /// The same. Unless it `evicts`, it trusts the page cache.
+    pub(crate) async fn read_with<E: Env>(
+        env: &E,
+        dir: &Path,
+        identity: TopicPartition,
+        evicts: bool,
+    ) -> io::Result<Slots> {
         let mut slots = Slots::default();
         for slot in SLOTS {
-            let Some(found) = read_slot(env, &dir.join(slot), identity).await? else {
+            let Some(found) = read_slot(env, &dir.join(slot), identity, evicts).await? else {
                 continue;
             };
             if found.facts.is_some() {
@@ -177,7 +187,7 @@ impl Checkpoint {
     ) -> io::Result<Option<Checkpoint>> {
         let mut best: Option<Checkpoint> = None;
         for slot in SLOTS {
-            let found = read_slot(env, &dir.join(slot), identity).await?;
+            let found = read_slot(env, &dir.join(slot), identity, false).await?;
             let found = found.and_then(|found| found.whole).filter(|c| c.offset <= offset);
             best = match (best, found) {
                 (Some(best), Some(found)) if found.offset < best.offset => Some(best),
@@ -212,11 +222,15 @@ async fn read_slot<E: Env>(
     env: &E,
     path: &Path,
     identity: TopicPartition,
+    evicts: bool,
 ) -> io::Result<Option<Slot<E::File>>> {
     let file = match env.open_file(path, Open::Read).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
+    if evicts {
+        file.evict().await;
+    }
     let len = file.size().await?.min(CHECKPOINT_BYTES_MAX);
     let bytes = file.read_at(0, len as usize).await?;
     let whole = Checkpoint::decode(&bytes);

@@ -122,7 +122,8 @@ pub trait File: 'static {
     fn read_uncached(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>> {
         self.read_at(pos, len)
     }
-    /// Drops its clean pages from the page cache.
+    /// Drops its clean pages from the page cache. Linux keeps a page whose write has failed, as clean, and reports the
+    /// error once, perhaps to an earlier process. So a recovery calls this before it reads what it will rely on.
     fn evict(&self) -> impl Future<Output = ()> {
         async {}
     }

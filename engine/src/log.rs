@@ -172,6 +172,8 @@ pub struct Shared<E: Env> {
     small: Rc<Rc<()>>,
     /// No log is given a leader epoch below an earlier one, so a stored epoch can be checked.
     pub(crate) has_rising_epochs: bool,
+    /// The last process has closed its journal, so none of its writes has failed.
+    pub(crate) follows_clean_stop: Rc<Cell<bool>>,
     /// Rises when a log finds damage.
     damage_found: Watch,
     /// See [`Shared::take_changed`].
@@ -199,6 +201,7 @@ impl<E: Env> Shared<E> {
             permits: permits::semaphores(),
             small,
             has_rising_epochs: false,
+            follows_clean_stop: Rc::default(),
             damage_found: Watch::new(0),
             changed: Rc::default(),
             bounds,

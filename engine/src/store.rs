@@ -152,6 +152,7 @@ impl<E: Env> Store<E> {
             recovered.map_err(self.failed("replaying the journal in"))?;
         self.0.damaged.replace(damaged);
         self.0.has_crashed.set(has_crashed);
+        self.shared().follows_clean_stop.set(!has_crashed);
         phase.set(Phase::Replayed);
         Ok(replayed)
     }

@@ -403,6 +403,7 @@ async fn newest<E: Env>(env: &E, dir: &Path) -> io::Result<Option<(FactsV2, u32)
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             file => file?,
         };
+        file.evict().await;
         let bytes = file.read_at(0, SLOT_BYTES as usize).await?;
         let found = match unseal::<FactsV2>(MAGIC, VERSION, &bytes) {
             Ok(found) => Ok((found, VERSION)),

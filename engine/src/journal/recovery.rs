@@ -158,6 +158,8 @@ impl<E: Env> Unreplayed<'_, E> {
         let file = Rc::new(self.lock(&path).await?);
         let head = file.read_at(0, BLOCK_ALIGN).await?;
         let (mut replayed, mut missing) = (Replayed::default(), 0);
+        // A page that is dirty in one block stays in the cache, although the write of another block may have failed.
+        env.sync_volume(data).await?;
         if let Some(header) = Header::decode(&head) {
             for kind in Kind::BOTH {
                 let prefix = kind.prefix(&self.header.name);

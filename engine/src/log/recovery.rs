@@ -196,7 +196,10 @@ impl<E: Env> Log<E> {
             journal.write_out(name).await;
         }
         let (entries, slots) = match env.list(dir).await {
-            Ok(entries) => (entries, Checkpoint::read(env, dir, identity).await?),
+            Ok(entries) => {
+                let evicts = !shared.follows_clean_stop.get();
+                (entries, Checkpoint::read_with(env, dir, identity, evicts).await?)
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => (Vec::new(), Slots::default()),
             Err(error) => return Err(error.into()),
         };
@@ -567,6 +570,9 @@ impl<'a, E: Env> Scan<'a, E> {
         let len = file.size().await?;
         if self.pos > len {
             return Err(self.damaged(segment, len, "shorter than its checkpoint says", None));
+        }
+        if self.pos < len && !is_active(StoreMutant::TrustPageCache) {
+            file.evict().await;
         }
         let before = self.recovered.batches;
         let mut cursor = Cursor::<E>::new(file.clone(), self.pos, len, 64 << 10);

@@ -26,6 +26,8 @@ pub enum StoreMutant {
     TrustOffsets,
     /// A block that cannot be read is not noted for a repair.
     UnreadableIsNoDamage,
+    /// Recovery takes the page cache for what the device has.
+    TrustPageCache,
 }
 
 impl StoreMutant {

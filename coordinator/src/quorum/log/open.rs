@@ -135,6 +135,7 @@ async fn names<E: Env>(env: &E, dir: &Path) -> io::Result<Vec<u64>> {
 /// Opens a file and reads all of it.
 async fn whole<E: Env>(env: &E, path: &Path) -> io::Result<(E::File, Vec<u8>)> {
     let file = env.open_file(path, Open::Write).await?;
+    file.evict().await;
     let len = file.size().await?;
     let mut bytes = Vec::new();
     while (bytes.len() as u64) < len {

@@ -315,6 +315,10 @@ impl Disk {
         }
     }
 
+    pub(super) fn evict(&mut self, file: FileId) {
+        self.inodes_mut(file).evict();
+    }
+
     /// The point up to which a sync of the file that is called now must cover its changes.
     pub(super) fn next_change(&self, file: FileId) -> u64 {
         self.inodes.get(&file).map_or(0, |inode| inode.content.next_change())

@@ -129,10 +129,15 @@ impl File for SimFile {
     }
 
     async fn read_uncached(&self, pos: u64, len: usize) -> io::Result<Slice> {
+        self.node.evict(self.life, self.id);
         match self.start(Op::Read { file: self.id, pos, len }).await? {
             Done::Bytes(bytes) => Ok(bytes.into()),
             other => unreachable!("a read ended as {other:?}"),
         }
+    }
+
+    async fn evict(&self) {
+        self.node.evict(self.life, self.id);
     }
 
     fn sync(&self) -> impl Future<Output = io::Result<()>> {

@@ -158,6 +158,12 @@ impl Node {
         self.0.disk.borrow().next_name_change()
     }
 
+    pub(super) fn evict(&self, life: Group, file: FileId) {
+        if self.0.life.get() == Some(life) {
+            self.0.disk.borrow_mut().evict(file);
+        }
+    }
+
     pub(super) fn close(&self, life: Group, file: FileId) {
         if self.0.life.get() == Some(life) {
             self.0.disk.borrow_mut().close(file);
@@ -273,6 +279,12 @@ impl SimDisk {
     /// A copy of the whole disk. No process may be using it.
     pub fn copy(&self) -> DiskCopy {
         assert!(!self.0.is_up(), "a process uses it");
+        self.with(|disk| disk.copy())
+    }
+
+    /// The same at any instant, as a volume's snapshot. It has the unsynced changes, which a power cut decides on.
+    #[doc(hidden)]
+    pub fn snapshot(&self) -> DiskCopy {
         self.with(|disk| disk.copy())
     }
 

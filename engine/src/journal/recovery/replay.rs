@@ -12,7 +12,9 @@ use super::Replayed;
 use super::scan::Found;
 use crate::env::{Env, File, Open, Slice, is_unreadable, patiently};
 use crate::ids::Offset;
+use crate::mutants::is_active;
 use crate::segment::log_path;
+use crate::store::StoreMutant;
 
 /// The frames that are in memory at a time, in bytes. Each segment is opened once for them.
 const WINDOW_BYTES: usize = 64 << 20;
@@ -85,6 +87,9 @@ async fn restore<E: Env>(
     };
     // It would cache the zeros of reserved space.
     file.disable_read_ahead();
+    if !is_active(StoreMutant::TrustPageCache) {
+        file.evict().await;
+    }
     let mut lacked_bytes = 0;
     while let [first, ..] = pieces {
         // An entry may repeat the last bytes of the previous one.

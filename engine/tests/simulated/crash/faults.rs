@@ -220,6 +220,42 @@ fn fail_in(seed: u64, world: World) -> Kept {
     world.after(End::PowerCut)
 }
 
+/// The process is killed, and the next starts fail at a flush. The page cache outlives them all, with bytes that the
+/// device lacks. One more process recovers, and then the power fails.
+pub fn fail_to_recover(seed: u64, world: World) -> Kept {
+    let (random, disk) = (Random::new(seed, Stream::Workload, 3_500), world.node.disk());
+    world.live(world.steps)?;
+    for _ in 0..random.between(1, 3) {
+        world.node.end(End::Kill);
+        let kind = if random.chance(2, 3) { OpKind::SyncVolume } else { OpKind::Sync };
+        disk.fail(Fault::eio(kind).skip(random.below(3)).times(1));
+        let env = world.node.env();
+        let has_opened = world.node.run(async { world.open(&env).await.is_ok() });
+        disk.heal();
+        if has_opened.expect("nobody ends the node") {
+            break;
+        }
+    }
+    world.node.end(End::Kill);
+    let env = world.node.env();
+    let reopened = world.node.run(async {
+        let (log, _) = world.open(&env).await?;
+        Ok::<_, OpenError>((log.end(), log.flush().await))
+    });
+    let end = match reopened.expect("nobody ends the node") {
+        Ok((end, Ok(()))) => end,
+        other => return broken(Invariant::OpensAfterACrash, format!("{other:?}")),
+    };
+    world.node.end(End::PowerCut);
+    let env = world.node.env();
+    let after = world.node.run(async { world.open(&env).await.map(|(log, _)| log.end()) });
+    let after = after.expect("nobody ends the node");
+    ensure(after.as_ref().is_ok_and(|it| *it >= end), Invariant::AckedIsNeverLost, || {
+        format!("a recovery has flushed up to {end}, and the power cut leaves {after:?}")
+    })?;
+    world.after(End::PowerCut)
+}
+
 /// The device fills up, in the middle of whatever, and is emptied again.
 pub fn fill(seed: u64, mutant: Option<Mutant>) -> Kept {
     fill_in(seed, World::new(seed, mutant))
@@ -404,6 +440,12 @@ fn rot_is_reported_or_rebuilt() {
 #[test]
 fn a_failed_device_acknowledges_nothing() {
     each_seed(SEEDS, |seed| fail(seed, None));
+}
+
+#[test]
+fn a_recovery_does_not_trust_the_page_cache() {
+    each_seed(SEEDS, |seed| fail_to_recover(seed, World::new(seed, None)));
+    each_seed(SEEDS / 4, |seed| fail_to_recover(seed, World::deferring(seed, None)));
 }
 
 #[test]

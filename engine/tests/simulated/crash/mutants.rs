@@ -89,4 +89,8 @@ fn mutants_are_caught() {
             mutants::with(mutant, run).map_err(|broken| broken.to_string())
         });
     }
+    seeds::catch(StoreMutant::TrustPageCache, |seed, mutant| {
+        let run = || faults::fail_to_recover(seed, World::new(seed, None));
+        mutants::with(mutant, run).map_err(|broken| broken.to_string())
+    });
 }

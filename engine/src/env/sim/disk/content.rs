@@ -110,6 +110,8 @@ pub(in super::super) struct Content {
     /// In order of completion, with their numbers.
     unsynced: Vec<(u64, Change)>,
     next_change: u64,
+    /// A sync has failed, so `live` may have sectors that no change will bring to the device.
+    has_stale_pages: bool,
     /// Device blocks that the file occupies, one bit each.
     blocks: Vec<bool>,
 }
@@ -231,6 +233,24 @@ impl Content {
     pub fn lose(&mut self, upto: u64, random: &Random) {
         let keep = random.below(5);
         self.settle(upto, |_| random.chance(keep, 4), |_| random.chance(keep, 4));
+        self.has_stale_pages = true;
+    }
+
+    /// Drops the clean pages: reads now show what a failed sync has lost. The inode keeps its length, and gets to the
+    /// device with the next sync.
+    pub fn evict(&mut self) {
+        if !std::mem::take(&mut self.has_stale_pages) {
+            return;
+        }
+        let mut device = self.clone();
+        device.sync(u64::MAX);
+        let (len, stored) = (self.live.len, device.durable.len);
+        self.live = device.durable;
+        self.live.set_len(stored.min(len));
+        self.live.set_len(len);
+        if len != stored {
+            self.push(if len < stored { Change::Truncate(len) } else { Change::Extend(len) });
+        }
     }
 
     /// The power is gone: every open sector and every change of length is kept with a chance of
@@ -457,6 +477,24 @@ mod tests {
             assert_eq!(*content.read(0, 4096), [1; 4096], "reads show nothing of it");
             content.power_cut(4, &random);
             content.read(0, 4096)[..] != [1; 4096]
+        });
+        assert!(lost.count() > 50);
+    }
+
+    #[test]
+    fn an_eviction_shows_what_a_failed_sync_has_lost_and_keeps_dirty_pages() {
+        let lost = (0..100).filter(|&seed| {
+            let random = Random::new(seed, Stream::Disk, 0);
+            let mut content = Content::default();
+            written(&mut content, 1, 0);
+            content.lose(content.next_change(), &random);
+            written(&mut content, 2, 4096);
+            content.evict();
+            let seen = content.read(0, 8192);
+            assert_eq!(seen[4096..], [2; 4096]);
+            content.sync(content.next_change());
+            assert_eq!(seen, content.durable());
+            seen[..4096] != [1; 4096]
         });
         assert!(lost.count() > 50);
     }
