@@ -16,8 +16,9 @@
 //! - PrefixesAgree: two nodes have applied the same entries, as far as both have come.
 //! - A voter is its id and its directory. A voter that has lost its history, or returns with an
 //!   older one, cannot rejoin under that identity.
-//! - The log determines the voters. The settings only name the nodes to contact first, and the
-//!   initial voters if no node has a log.
+//! - The log determines the voters. The settings say where they listen, and name the initial voters
+//!   if no node has a log.
+//! - CopiesAreHarmless: a copy of a quorum that runs elsewhere never reaches the original's log.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +48,7 @@ use snapshots::{Snapshots, end_of};
 use storage::Storage;
 use types::{CommittedLeader, Decided, FOUNDER, Membership, Types, Voter, term_of};
 
+mod addresses;
 mod change;
 mod facts;
 mod greeting;
@@ -66,6 +68,7 @@ mod status;
 mod storage;
 mod succession;
 mod ticks;
+mod twins;
 pub mod types;
 mod wire;
 
@@ -327,6 +330,9 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         let outbox = Outbox::new();
         let raft = found.take_part(env, &options, &world, memory, (&peers, &outbox)).await?;
         let receiving = Receiving {
+            env: env.clone(),
+            outbox: outbox.clone(),
+            election_timeout: options.election_timeout,
             raft: raft.clone(),
             peers: peers.clone(),
             log: log.clone(),
@@ -384,8 +390,14 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         Ok(())
     }
 
-    /// Says if the settings name other voters than the log: the log counts.
+    /// Says if the settings name other addresses or other voters than the log.
     fn compare_settings(&self) {
+        if self.0.peers.is_relocated() {
+            tracing::warn!(
+                "controller.quorum.voters names other addresses than the log of the quorum: this \
+                 cluster has moved, or is a copy. Only the addresses in the settings are used"
+            );
+        }
         let named: BTreeSet<BrokerId> = self.0.options.voters.iter().map(|(id, _)| *id).collect();
         let voters: BTreeSet<BrokerId> = self.0.peers.newest().voter_ids().collect();
         if !voters.is_empty() && !named.is_empty() && voters != named {

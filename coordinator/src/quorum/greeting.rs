@@ -6,26 +6,26 @@
 //! - Controllers without a log learn whether a quorum exists. They begin one only when all
 //!   configured voters are up, none has a log, and all name the same voters. The one with the
 //!   lowest id writes the first entry; the others receive it like any follower.
-//! - The leader learns where the others listen now.
+//! - Each node finds out where the others listen now, and sends all else to that address.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
-use std::time::Duration;
 
 use engine::env::Env;
 use engine::ids::BrokerId;
 use engine::mutants::armed;
-use futures_lite::future;
+use futures_lite::{Stream, StreamExt, future, stream};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 
 use super::memory::Memory;
+use super::network::call;
+use super::peers::Welcome;
 use super::types::{
     Directory, Entry, FOUNDER, Membership, NUMBER_MAX, Payload, Vote, Voter, first_term, log_id,
 };
-use super::wire::{AskBodyV1, AskV1, Refusal, RefusalV1, ReplyBodyV1, ReplyV1};
+use super::wire::{AskBodyV1, AskV1, Refusal, RefusalV1, ReplyBodyV1};
 use super::{Mutant, OpenError, Quorum};
 
 /// How much longer the pause between greetings without an answer may get, in election timeouts.
@@ -62,17 +62,19 @@ impl<E: Env, S: Memory> Quorum<E, S> {
                 continue;
             }
             if run.is_none() {
-                match inner.facts.begin_run(inner.env.random()).await {
+                let word = inner.env.random();
+                inner.peers.set_word(word);
+                match inner.facts.begin_run(word).await {
                     Ok(begun) => run = Some(begun),
                     Err(error) => return self.end(error.to_string()).await,
                 }
             }
             let (number, words) = run.clone().expect("it was begun");
-            let greetings = due.into_iter().map(|(id, endpoint)| {
+            let greetings = due.into_iter().map(|(id, candidates)| {
                 let (number, words) = (number, words.clone());
-                self.greet(id, endpoint, number, words)
+                self.greet(id, candidates, number, words)
             });
-            let met: Vec<Met> = all(greetings).await.into_iter().flatten().collect();
+            let met: Vec<Met> = side_by_side(greetings).filter_map(|met| met).collect().await;
             if let Some(voters) = self.first_voters(&met) {
                 let above = met.iter().map(|met| met.number).max().unwrap_or(0);
                 if let Err(error) = self.found(voters, above).await {
@@ -87,24 +89,48 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         }
     }
 
-    /// Greets one peer; `None` if the peer reports nothing about itself.
+    /// Greets one peer at each of its addresses in turn, until its directory welcomes this run; `None`
+    /// if the peer reports nothing about itself.
     async fn greet(
         &self,
         id: BrokerId,
-        endpoint: String,
+        candidates: Vec<String>,
         run: u64,
         words: Vec<u64>,
     ) -> Option<Met> {
-        let inner = &self.0;
-        let body = AskBodyV1::Greeting { run, words, endpoint: inner.peers.own_endpoint() };
+        let peers = &self.0.peers;
+        let body = AskBodyV1::Greeting { run, words, endpoint: peers.own_endpoint() };
         // For whichever directory listens there: this node's log may name a former one.
-        let ask = AskV1 { to_directory: None, ..inner.peers.ask(id, body) };
-        let reply = self.call(&endpoint, &ask, inner.options.election_timeout).await?;
+        let ask = AskV1 { to_directory: None, ..peers.ask(id, body) };
+        let mut stranger = None;
+        for address in &candidates {
+            let Some((directory, met)) = self.greet_at(address, &ask, run).await else { continue };
+            let welcome =
+                Welcome { directory, address: address.clone(), candidates: candidates.clone() };
+            if peers.expected(id).is_none_or(|expected| expected == directory) {
+                peers.welcomed_by(id, welcome);
+                return met;
+            }
+            stranger.get_or_insert(welcome);
+        }
+        peers.welcomed_by(id, stranger?);
+        None
+    }
+
+    /// The directory that welcomes this run at one address, if any does, and its report.
+    async fn greet_at(
+        &self,
+        address: &str,
+        ask: &AskV1,
+        run: u64,
+    ) -> Option<(Directory, Option<Met>)> {
+        let (inner, id) = (&self.0, BrokerId(ask.to));
+        let timeout = inner.options.election_timeout;
+        let reply = call(&inner.env, &inner.outbox, address, ask, timeout).await?;
         let directory = Directory(reply.directory);
         if let ReplyBodyV1::Refused(RefusalV1::Unreadable(_)) = reply.body {
             // An older release, which remembers nothing.
-            inner.peers.welcomed_by(id, directory);
-            return None;
+            return Some((directory, None));
         }
         match inner.peers.check(id, &reply).await {
             Ok(Ok(())) => {}
@@ -117,8 +143,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             Ok(Err(Refusal::OtherDirectory(_)))
                 if matches!(reply.body, ReplyBodyV1::Welcome { .. }) =>
             {
-                inner.peers.welcomed_by(id, directory);
-                return None;
+                return Some((directory, None));
             }
             Ok(Err(_)) => return None,
             Err(error) => {
@@ -131,25 +156,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             self.end(error.to_string()).await;
             return None;
         }
-        inner.peers.welcomed_by(id, directory);
-        Some(Met { id, directory, has_log, number, named: named.into_iter().collect() })
-    }
-
-    /// Sends one request outside of openraft; `None`: no readable response came in time.
-    pub(super) async fn call(
-        &self,
-        endpoint: &str,
-        ask: &AskV1,
-        timeout: Duration,
-    ) -> Option<ReplyV1> {
-        let inner = &self.0;
-        let answer = inner.outbox.put(BrokerId(ask.to), endpoint, ask.encode());
-        let late = async {
-            inner.env.sleep_until(inner.env.now().after(timeout)).await;
-            None
-        };
-        let bytes = future::or(async { answer.await.ok() }, late).await?;
-        ReplyV1::decode(&bytes).ok()
+        let named = named.into_iter().collect();
+        Some((directory, Some(Met { id, directory, has_log, number, named })))
     }
 
     /// The voters with which this node should begin a quorum now, if it should.
@@ -242,20 +250,18 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     }
 }
 
-/// Does several things at once, and waits for all.
-async fn all<T>(tasks: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
+/// Does several things at once, and yields each result when it is ready.
+pub(super) fn side_by_side<T>(
+    tasks: impl Iterator<Item = impl Future<Output = T>>,
+) -> impl Stream<Item = T> + Unpin {
     let mut tasks: Vec<Pin<Box<_>>> = tasks.map(Box::pin).collect();
-    let mut done = Vec::with_capacity(tasks.len());
-    poll_fn(|context| {
-        tasks.retain_mut(|task| match task.as_mut().poll(context) {
-            Poll::Ready(value) => {
-                done.push(value);
-                false
+    stream::poll_fn(move |context| {
+        for at in 0..tasks.len() {
+            if let Poll::Ready(value) = tasks[at].as_mut().poll(context) {
+                tasks.remove(at);
+                return Poll::Ready(Some(value));
             }
-            Poll::Pending => true,
-        });
-        if tasks.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        }
+        if tasks.is_empty() { Poll::Ready(None) } else { Poll::Pending }
     })
-    .await;
-    done
 }

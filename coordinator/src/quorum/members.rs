@@ -12,6 +12,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use super::change::{ChangeError, Plan};
 use super::layout::VoteV1;
 use super::memory::Memory;
+use super::network::call;
 use super::types::{Types, Vote, Voter};
 use super::wire::{AskBodyV1, AskV1, RefusalV1, ReplyBodyV1, VoteAskV1};
 use super::{Progress, ProposeError, Quorum, Refusal};
@@ -101,7 +102,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         let ask = AskV1 { to_directory, ..self.0.peers.ask(id, body) };
         let timeout = self.0.options.election_timeout * SILENT_TIMEOUTS;
         for _ in 0..PROBES_MAX {
-            let Some(reply) = self.call(&voter.endpoint, &ask, timeout).await else { continue };
+            let reply = call(&self.0.env, &self.0.outbox, &voter.endpoint, &ask, timeout).await;
+            let Some(reply) = reply else { continue };
             // These two refusals end when the node gets the log.
             if let ReplyBodyV1::Refused(refusal) = reply.body
                 && !matches!(refusal, RefusalV1::Stranger(_) | RefusalV1::Unmet)

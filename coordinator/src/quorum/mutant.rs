@@ -36,10 +36,14 @@ pub enum Mutant {
     WaitForSilent,
     /// A broker keeps fetching metadata from a controller that has fallen behind.
     FollowLagging,
+    /// A copy of a controller dials the addresses in its log, although its settings name only others.
+    DialInheritedAddresses,
+    /// A new run of a member is believed without a call to the member's address.
+    BelieveTwins,
 }
 
 impl Mutant {
-    /// Those of the controllers. The others need whole brokers.
+    /// Those that one quorum shows. The others need whole brokers, or a copy of the quorum.
     pub const ALL: [Mutant; 12] = [
         Mutant::FoundUnasked,
         Mutant::ObeyStrangers,

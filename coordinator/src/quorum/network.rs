@@ -20,7 +20,9 @@ use super::layout::{EntryV1, LogIdV1, SnapshotMetaV1, VoteV1, after_seal};
 use super::outbox::{Outbox, transfer_time};
 use super::peers::Peers;
 use super::types::{LogId, Payload, Types, Vote, Voter};
-use super::wire::{AskBodyV1, LAGGING, Refusal, ReplyBodyV1, ReplyV1, SHORT_OF_SPACE, VoteAskV1};
+use super::wire::{
+    AskBodyV1, AskV1, LAGGING, Refusal, ReplyBodyV1, ReplyV1, SHORT_OF_SPACE, VoteAskV1,
+};
 
 type Trouble = RPCError<Types>;
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, Rc<[u8]>>;
@@ -43,7 +45,6 @@ pub(super) struct Line<E: Env> {
     env: E,
     me: BrokerId,
     to: BrokerId,
-    endpoint: String,
     peers: Peers<E>,
     outbox: Outbox,
     patience: Duration,
@@ -52,17 +53,33 @@ pub(super) struct Line<E: Env> {
 impl<E: Env> RaftNetworkFactory<Types> for Lines<E> {
     type Network = Line<E>;
 
-    async fn new_client(&mut self, to: BrokerId, voter: &Voter) -> Line<E> {
+    async fn new_client(&mut self, to: BrokerId, _voter: &Voter) -> Line<E> {
         Line {
             env: self.env.clone(),
             me: self.me,
             to,
-            endpoint: voter.endpoint.clone(),
             peers: self.peers.clone(),
             outbox: self.outbox.clone(),
             patience: self.patience,
         }
     }
+}
+
+/// Sends one request outside of openraft; `None`: no readable response came in time.
+pub(super) async fn call<E: Env>(
+    env: &E,
+    outbox: &Outbox,
+    endpoint: &str,
+    ask: &AskV1,
+    timeout: Duration,
+) -> Option<ReplyV1> {
+    let answer = outbox.put(BrokerId(ask.to), endpoint, ask.encode());
+    let late = async {
+        env.sleep_until(env.now().after(timeout)).await;
+        None
+    };
+    let bytes = future::or(async { answer.await.ok() }, late).await?;
+    ReplyV1::decode(&bytes).ok()
 }
 
 fn unreachable(why: impl ToString) -> Trouble {
@@ -77,14 +94,14 @@ impl<E: Env> Line<E> {
         body: AskBodyV1,
         within: Duration,
     ) -> Result<ReplyBodyV1, Trouble> {
-        let transfer = Cell::new(Duration::ZERO);
+        let (transfer, is_sent) = (Cell::new(Duration::ZERO), Cell::new(false));
         let answer = async {
             self.peers.welcome(self.to).await;
+            let endpoint = self.peers.welcomed_at(self.to)?;
             let message = self.peers.ask(self.to, body).encode();
             transfer.set(transfer_time(message.len()));
-            let endpoint = self.peers.endpoint(self.to);
-            let endpoint = endpoint.as_deref().unwrap_or(&self.endpoint);
-            self.outbox.put(self.to, endpoint, message).await
+            is_sent.set(true);
+            self.outbox.put(self.to, &endpoint, message).await.ok()
         };
         let late = async {
             self.env.sleep_until(self.env.now().after(within)).await;
@@ -93,11 +110,15 @@ impl<E: Env> Line<E> {
             }
             None
         };
-        let Some(answer) = future::or(async { Some(answer.await) }, late).await else {
+        let answer = future::or(async { Some(answer.await) }, late).await;
+        if is_sent.get() && !matches!(answer, Some(Some(_))) {
+            self.peers.on_silent(self.to);
+        }
+        let Some(answer) = answer else {
             let (id, target) = (self.me, self.to);
             return Err(RPCError::Timeout(Timeout { action, id, target, timeout: within }));
         };
-        let bytes = answer.map_err(|_| unreachable("the message was not delivered"))?;
+        let bytes = answer.ok_or_else(|| unreachable("the message was not delivered"))?;
         let reply = ReplyV1::decode(&bytes).map_err(unreachable)?;
         let checked = self.peers.check(self.to, &reply).await.map_err(unreachable)?;
         checked.map_err(unreachable)?;

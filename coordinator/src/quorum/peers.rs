@@ -25,6 +25,7 @@ use engine::time::Instant;
 use engine::wait::{Gate, Pass, Watch};
 use futures_lite::future;
 
+use super::addresses::Addresses;
 use super::facts::{Facts, PeerV2};
 use super::log::Entries;
 use super::memory::State;
@@ -54,13 +55,14 @@ struct Inner<E: Env> {
     /// Peers that cannot be worked with, and why.
     trouble: RefCell<BTreeMap<BrokerId, Refusal>>,
     /// The controllers that have welcomed this run of this node.
-    welcomed: RefCell<BTreeMap<BrokerId, Directory>>,
+    welcomed: RefCell<BTreeMap<BrokerId, Welcome>>,
     /// Rises with each of them.
     welcomes: Watch,
     /// Rises when there is a reason to greet at once.
     stir: Watch,
-    /// Where others say that they listen.
-    endpoints: RefCell<BTreeMap<BrokerId, (Directory, String)>>,
+    addresses: RefCell<Addresses>,
+    /// The word of this run, once it has begun to greet.
+    word: Cell<Option<u64>>,
     /// Directories that have replaced a member of this node's log, and have yet to be greeted.
     replacements: RefCell<BTreeMap<BrokerId, Directory>>,
     /// Whether the operator was told that the quorum knows this id with another directory.
@@ -75,6 +77,14 @@ struct Inner<E: Env> {
     answering: Gate,
     /// Whether this node begins a quorum at the moment.
     founding: Cell<bool>,
+}
+
+/// A peer's answer to the greeting of this run.
+pub(super) struct Welcome {
+    pub directory: Directory,
+    pub address: String,
+    /// All addresses that were known for the peer then.
+    pub candidates: Vec<String>,
 }
 
 /// While this guard lives, no message from another controller reaches openraft.
@@ -105,7 +115,8 @@ impl<E: Env> Peers<E> {
             welcomed: RefCell::default(),
             welcomes: Watch::new(0),
             stir: Watch::new(0),
-            endpoints: RefCell::default(),
+            addresses: RefCell::new(Addresses::new(options)),
+            word: Cell::new(None),
             replacements: RefCell::default(),
             has_warned: Cell::new(false),
             room: RefCell::default(),
@@ -160,40 +171,66 @@ impl<E: Env> Peers<E> {
         own.map(|(_, endpoint)| endpoint.clone()).or_else(as_member).unwrap_or_default()
     }
 
-    /// Where a node listens, as the newest membership says.
-    pub fn endpoint(&self, id: BrokerId) -> Option<String> {
-        let endpoint = self.newest().get_node(&id).map(|voter| voter.endpoint.clone());
-        endpoint.filter(|endpoint| !endpoint.is_empty())
+    /// Whether the addresses in the log are those of another place: see [`super::addresses`].
+    pub fn is_relocated(&self) -> bool {
+        self.0.addresses.borrow().is_relocated(&self.newest())
     }
 
-    /// Where a node listens, as its greeting said.
-    fn announced_endpoint(&self, id: BrokerId, directory: Directory) -> Option<String> {
-        let (of, endpoint) = self.0.endpoints.borrow().get(&id).cloned()?;
-        (of == directory).then_some(endpoint)
+    /// The address of a member for brokers and operators.
+    pub fn published(&self, members: &Membership, id: BrokerId) -> String {
+        self.0.addresses.borrow().published(members, id)
     }
 
-    /// This node's possible peers and their addresses: the members and the configured voters.
-    fn others(&self) -> BTreeMap<BrokerId, String> {
-        let mut others: BTreeMap<BrokerId, String> =
-            self.0.options.voters.iter().cloned().collect();
+    /// The directory that should answer under an id, where that is known.
+    pub fn expected(&self, id: BrokerId) -> Option<Directory> {
+        self.0.replacements.borrow().get(&id).copied().or_else(|| self.directory(id))
+    }
+
+    /// The addresses at which to look for a node. One that is neither a member nor configured has none.
+    pub fn candidates(&self, id: BrokerId) -> Vec<String> {
         let newest = self.newest();
-        let members = newest.nodes().filter(|(_, voter)| !voter.endpoint.is_empty());
-        others.extend(members.map(|(id, voter)| (*id, voter.endpoint.clone())));
-        for (&id, &directory) in self.0.replacements.borrow().iter() {
-            others.extend(self.announced_endpoint(id, directory).map(|endpoint| (id, endpoint)));
+        let is_named = self.0.options.voters.iter().any(|(named, _)| *named == id);
+        if id == self.0.me || !(is_named || newest.get_node(&id).is_some()) {
+            return Vec::new();
         }
-        others.remove(&self.0.me);
-        others
+        self.0.addresses.borrow().candidates(&newest, id, self.expected(id))
     }
 
-    /// The nodes to greet now. A node that is to begin a quorum asks all at once, each time.
-    pub fn to_greet(&self) -> BTreeMap<BrokerId, String> {
-        let mut others = self.others();
-        if self.has_log() || !self.is_first() {
-            let welcomed = self.0.welcomed.borrow();
-            others.retain(|id, _| !welcomed.contains_key(id));
+    /// The address at which a peer has welcomed this run. The welcome of an unexpected directory
+    /// lapses when there is another address to try.
+    pub fn welcomed_at(&self, id: BrokerId) -> Option<String> {
+        let welcomed = self.0.welcomed.borrow();
+        let welcome = welcomed.get(&id)?;
+        let holds = self.expected(id).is_none_or(|expected| expected == welcome.directory)
+            || self.candidates(id).iter().all(|address| welcome.candidates.contains(address));
+        holds.then(|| welcome.address.clone())
+    }
+
+    /// A peer has not answered. If it may listen elsewhere, a new greeting looks for it.
+    pub fn on_silent(&self, id: BrokerId) {
+        let Some(address) = self.welcomed_at(id) else { return };
+        if self.candidates(id).iter().any(|other| *other != address) {
+            self.0.welcomed.borrow_mut().remove(&id);
         }
-        others
+    }
+
+    /// The nodes to greet now, and their addresses. A node that is to begin a quorum asks all at
+    /// once, each time.
+    pub fn to_greet(&self) -> BTreeMap<BrokerId, Vec<String>> {
+        let newest = self.newest();
+        let named = self.0.options.voters.iter().map(|(id, _)| *id);
+        let asks_all = !self.has_log() && self.is_first();
+        let ids = named.chain(newest.nodes().map(|(id, _)| *id));
+        let due = ids.filter(|id| asks_all || self.welcomed_at(*id).is_none());
+        due.map(|id| (id, self.candidates(id))).filter(|(_, all)| !all.is_empty()).collect()
+    }
+
+    pub fn word(&self) -> Option<u64> {
+        self.0.word.get()
+    }
+
+    pub fn set_word(&self, word: u64) {
+        self.0.word.set(Some(word));
     }
 
     /// To be given to [`Peers::stir_after`].
@@ -211,11 +248,13 @@ impl<E: Env> Peers<E> {
     }
 
     /// Notes that a peer has welcomed this run.
-    pub fn welcomed_by(&self, id: BrokerId, directory: Directory) {
-        self.0.replacements.borrow_mut().remove(&id);
-        if self.0.welcomed.borrow_mut().insert(id, directory).is_none() {
-            self.0.welcomes.raise(self.0.welcomes.value() + 1);
+    pub fn welcomed_by(&self, id: BrokerId, welcome: Welcome) {
+        if self.expected(id) == Some(welcome.directory) {
+            self.0.addresses.borrow_mut().on_reached(id, &welcome.address);
         }
+        self.0.replacements.borrow_mut().remove(&id);
+        self.0.welcomed.borrow_mut().insert(id, welcome);
+        self.0.welcomes.raise(self.0.welcomes.value() + 1);
     }
 
     /// Records that a peer knows this run.
@@ -231,7 +270,7 @@ impl<E: Env> Peers<E> {
     pub async fn welcome(&self, id: BrokerId) {
         loop {
             let seen = self.0.welcomes.value();
-            if self.0.welcomed.borrow().contains_key(&id) || !self.others().contains_key(&id) {
+            if self.welcomed_at(id).is_some() || self.candidates(id).is_empty() {
                 return;
             }
             self.stir();
@@ -272,6 +311,23 @@ impl<E: Env> Peers<E> {
         Some(Founding(self.clone()))
     }
 
+    /// Whether no later run of a directory is known, and no other run with that number.
+    fn is_newest(&self, (id, directory): (BrokerId, Directory), run: u64, words: &[u64]) -> bool {
+        self.0.facts.peer(id, directory).is_none_or(|known| {
+            known.run < run || (known.run == run && words.contains(&known.word))
+        })
+    }
+
+    /// Whether a greeting would take the place of the run that this node knows for a member.
+    pub fn would_displace(&self, from: (BrokerId, Directory), run: u64, words: &[u64]) -> bool {
+        let (id, directory) = from;
+        let known = self.0.facts.peer(id, directory);
+        self.directory(id) == Some(directory)
+            && self.is_newest(from, run, words)
+            && known.is_none_or(|known| known.run != run || words.last() != Some(&known.word))
+            && armed(self.0.options.mutant) != Some(Mutant::BelieveTwins)
+    }
+
     /// Answers a greeting. Each run is remembered before it is welcomed.
     pub async fn greeted(
         &self,
@@ -284,9 +340,7 @@ impl<E: Env> Peers<E> {
         let word = words.last().copied().unwrap_or(0);
         let new = PeerV2 { id: id.0, directory: directory.0, run, word };
         let known = self.0.facts.peer(id, directory);
-        let is_newest = known.as_ref().is_none_or(|known| {
-            known.run < run || (known.run == run && words.contains(&known.word))
-        });
+        let is_newest = self.is_newest(from, run, words);
         if !is_newest && armed(self.0.options.mutant) != Some(Mutant::BelieveCopies) {
             tracing::warn!(node = %id, %directory, "refused a copy of an older directory");
             return Ok(ReplyBodyV1::Refused(RefusalV1::OldCopy));
@@ -295,9 +349,9 @@ impl<E: Env> Peers<E> {
             self.save(new).await?;
         }
         if !endpoint.is_empty() {
-            self.0.endpoints.borrow_mut().insert(id, (directory, endpoint));
+            self.0.addresses.borrow_mut().on_announced(id, directory, endpoint);
         }
-        if !self.0.welcomed.borrow().contains_key(&id) {
+        if self.welcomed_at(id).is_none() {
             // The peer is up now.
             self.stir();
         }
@@ -351,22 +405,21 @@ impl<E: Env> Peers<E> {
     }
 
     /// Members whose directory is known here and does not stand in the membership, and those that
-    /// listen elsewhere than it says.
+    /// listen elsewhere than it says. A relocated node replaces all addresses at once.
     pub fn to_introduce(&self) -> BTreeMap<BrokerId, Voter> {
         let newest = self.newest();
         let changed = newest.nodes().filter_map(|(id, voter)| {
             let is_me = *id == self.0.me;
             let met = || if is_me { Some(self.0.facts.directory()) } else { self.met(*id) };
-            let directory = voter.directory.or_else(met)?;
+            let directory = voter.directory.or_else(met);
+            let addresses = self.0.addresses.borrow();
             let endpoint = match is_me {
                 true => Some(self.own_endpoint()),
-                false => self.announced_endpoint(*id, directory),
+                false => directory.and_then(|_| addresses.announced(*id, directory).cloned()),
             };
             let endpoint = endpoint.filter(|endpoint| !endpoint.is_empty());
-            let now = Voter {
-                directory: Some(directory),
-                endpoint: endpoint.unwrap_or_else(|| voter.endpoint.clone()),
-            };
+            let endpoint = endpoint.unwrap_or_else(|| addresses.published(&newest, *id));
+            let now = Voter { directory, endpoint };
             (now != *voter).then_some((*id, now))
         });
         changed.collect()
@@ -466,7 +519,7 @@ impl<E: Env> Peers<E> {
             if !is_replacement || armed(self.0.options.mutant) == Some(Mutant::RefuseReplacements) {
                 return Ok(Err(stranger));
             }
-            if self.0.welcomed.borrow().get(&from) != Some(&directory) {
+            if self.0.welcomed.borrow().get(&from).is_none_or(|by| by.directory != directory) {
                 // It may listen elsewhere than this node's log says. It answers this refusal with
                 // a greeting, which has its address.
                 self.0.welcomed.borrow_mut().remove(&from);
@@ -476,7 +529,7 @@ impl<E: Env> Peers<E> {
             }
         }
         // A welcome counts only for the directory that gave it.
-        self.0.welcomed.borrow_mut().retain(|id, by| *id != from || *by == directory);
+        self.0.welcomed.borrow_mut().retain(|id, by| *id != from || by.directory == directory);
         Ok(Ok(()))
     }
 

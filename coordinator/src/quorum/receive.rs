@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
 
 use engine::env::{Env, Trouble};
 use engine::ids::BrokerId;
@@ -18,8 +19,10 @@ use super::Room;
 use super::layout::{EntryV1, LogIdV1, SnapshotMetaV1, VoteV1};
 use super::log::Entries;
 use super::memory::Memory;
+use super::outbox::Outbox;
 use super::peers::Peers;
 use super::snapshots::{SNAPSHOT_BYTES_MAX, Snapshots};
+use super::twins::Claim;
 use super::types::{Directory, Entry, LogId, SnapshotMeta, Types, Vote};
 use super::wire::{AskBodyV1, AskV1, LAGGING, RefusalV1, ReplyBodyV1, SHORT_OF_SPACE, VoteAskV1};
 
@@ -28,6 +31,9 @@ const STALLED_MESSAGES_MAX: u64 = 16;
 
 /// Where messages arrive.
 pub(super) struct Receiving<E: Env, S: Memory> {
+    pub env: E,
+    pub outbox: Outbox,
+    pub election_timeout: Duration,
     pub raft: Raft<E, S>,
     pub peers: Peers<E>,
     pub log: Entries<E>,
@@ -90,10 +96,15 @@ impl<E: Env, S: Memory> Receiving<E, S> {
         };
         match ask.body {
             AskBodyV1::Greeting { run, words, endpoint } => {
-                let from = (from, Directory(ask.from_directory));
-                let answer = self.peers.greeted(from, run, &words, endpoint).await;
+                let (id, directory) = (from, Directory(ask.from_directory));
+                if self.peers.would_displace((id, directory), run, &words) {
+                    let word = words.last().copied().unwrap_or(0);
+                    self.call_back(Claim { id, directory, word }, &endpoint).await?;
+                }
+                let answer = self.peers.greeted((id, directory), run, &words, endpoint).await;
                 answer.map_err(|error| RefusalV1::Ended(error.to_string()))
             }
+            AskBodyV1::Identify => Ok(ReplyBodyV1::Identity { word: self.peers.word() }),
             AskBodyV1::PreVote(ask) => {
                 voted(self.raft.pre_vote(vote_request(ask)).await.map_err(ended)?)
             }

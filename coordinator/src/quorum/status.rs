@@ -68,7 +68,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             Progress {
                 id,
                 directory: voter.and_then(|voter| voter.directory),
-                endpoint: voter.map(|voter| voter.endpoint.clone()).unwrap_or_default(),
+                endpoint: inner.peers.published(membership, id),
                 end: if leads && id == me { Some(Offset::new(inner.log.end())) } else { end },
                 heard: heard.map(|heard| now.since(heard.into_inner().0)),
                 trouble: trouble.get(&id).cloned(),

@@ -67,6 +67,8 @@ pub(super) enum AskBodyV1 {
         /// Where the node listens, if its settings say it.
         endpoint: String,
     },
+    /// Asks which run listens at an address (see [`super::twins`]).
+    Identify,
 }
 
 /// A request for a vote.
@@ -123,6 +125,11 @@ pub(super) enum ReplyBodyV1 {
         /// The voters that its settings name.
         named: Vec<i32>,
     },
+    /// To `Identify`.
+    Identity {
+        /// The word of this run; `None` until it has greeted a peer.
+        word: Option<u64>,
+    },
 }
 
 impl ReplyBodyV1 {
@@ -144,13 +151,13 @@ impl ReplyBodyV1 {
 }
 
 impl AskBodyV1 {
-    /// The number of the quorum that a request comes from; `None` for a greeting.
+    /// The number of the quorum that a request comes from; `None` if it grants nothing.
     pub fn number(&self) -> Option<u32> {
         let vote = match self {
             AskBodyV1::PreVote(ask) | AskBodyV1::Vote(ask) => &ask.vote,
             AskBodyV1::Append { vote, .. } | AskBodyV1::Snapshot { vote, .. } => vote,
             AskBodyV1::Transfer { leader, .. } => leader,
-            AskBodyV1::Greeting { .. } => return None,
+            AskBodyV1::Greeting { .. } | AskBodyV1::Identify => return None,
         };
         Some(vote.number())
     }
@@ -165,7 +172,7 @@ impl AskBodyV1 {
             | AskBodyV1::Transfer { leader: vote, .. } => {
                 last.is_none_or(|last| Vote::from(*vote).leader_id.term >= term_of(&last))
             }
-            AskBodyV1::Greeting { .. } => false,
+            AskBodyV1::Greeting { .. } | AskBodyV1::Identify => false,
         }
     }
 }
@@ -183,6 +190,7 @@ pub(super) enum RefusalV1 {
     OtherQuorum,
     OldCopy,
     Unmet,
+    Twin(String),
 }
 
 /// Why a controller refuses another controller's messages.
@@ -214,14 +222,21 @@ pub enum Refusal {
     OtherQuorum,
     /// The peer has met a later run of the sender's directory.
     #[error(
-        "the directory is a copy of an older state, and what this controller acknowledged since is \
-         missing from it; empty the directory, start again, and let the node in with \
+        "the directory is a copy of an older state: another controller has met a later run of it. If \
+         that later directory still exists, start this node with it. If it is gone, and a majority \
+         of the other voters runs, move this directory aside, start again, and let the node in with \
          `ringbolt quorum add HOST:PORT --remove ID`"
     )]
     OldCopy,
     /// The peer has just started, and waits for the sender's response to its greeting.
     #[error("it waits for the answer to its greeting")]
     Unmet,
+    /// The peer has found another process with the sender's directory at the member's address.
+    #[error(
+        "a controller with this directory runs at {0}, so this one is a copy. To run a copy of a \
+         cluster, name only the copies in controller.quorum.voters"
+    )]
+    Twin(String),
 }
 
 impl From<RefusalV1> for Refusal {
@@ -237,6 +252,7 @@ impl From<RefusalV1> for Refusal {
             RefusalV1::OtherQuorum => Refusal::OtherQuorum,
             RefusalV1::OldCopy => Refusal::OldCopy,
             RefusalV1::Unmet => Refusal::Unmet,
+            RefusalV1::Twin(address) => Refusal::Twin(address),
         }
     }
 }

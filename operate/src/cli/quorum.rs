@@ -223,7 +223,7 @@ fn change(
         // The leader checks all other nodes: one that has a log may have it from an earlier attempt.
         if view.members.len() == 1 && view.leader == member.id {
             return Err(refused(
-                "has a quorum of its own, which it would lose: start it with an empty directory",
+                "has a quorum of its own, which it would lose: start it with a new directory, and keep the present one",
             ));
         }
         newcomers.push((member.id, endpoint.as_str(), member.directory));
