@@ -32,6 +32,9 @@ pub fn start(node: &Arc<Node>) {
         let (mut saved, mut has_warned) = (BTreeMap::new(), false);
         loop {
             std::thread::sleep(interval);
+            if node.remote.access() != tiering::remote::Access::ReadWrite {
+                continue;
+            }
             let failure = save(&node, &mut saved).err();
             if let Some(error) = failure.as_ref().filter(|_| !has_warned) {
                 tracing::warn!(%error, "the bucket lacks the latest offsets of some groups; if this lasts, see admin.client.config");

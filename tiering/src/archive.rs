@@ -23,7 +23,7 @@ use replication::tier::TierExtent;
 
 use crate::host::{Host, Replica, Standing};
 use crate::policy::{Policy, Settings, Sizes};
-use crate::remote::{Figures, Rate, Remote};
+use crate::remote::{Access, Figures, Rate, Remote};
 
 mod arrivals;
 mod commit;
@@ -76,6 +76,8 @@ struct Job {
     arrivals: RefCell<Arrivals>,
     /// An offset, the base of its segment, and the bytes between them.
     position: Cell<(Offset, Offset, u64)>,
+    /// This broker's bucket was seen to have the local records below this offset.
+    found: Cell<Offset>,
     eviction: Schedule,
     lead: Schedule,
     /// A running round has taken it.
@@ -168,6 +170,11 @@ impl Archive {
                 let (archive, tier) = (archive.upgrade(), tier.clone());
                 Box::pin(async move {
                     let archive = archive.ok_or("the shard has stopped")?;
+                    // The replica is about to drop its log.
+                    let job = archive.jobs.borrow().get(&id).cloned();
+                    if let Some(own) = job.and_then(|job| job.replica.standing()) {
+                        archive.find_objects(id, &tier, &mut (own.start..own.end)).await?;
+                    }
                     archive.prefix(id, &tier, limits).await.map_err(|fault| fault.message)
                 })
             });
@@ -270,7 +277,8 @@ impl Archive {
             job.eviction.begin(Some(next));
             self.host.spawn(false, Box::pin(self.clone().evict(job.clone())));
         }
-        if job.lead.is_running.get() || now < job.pause.get().0 {
+        let may_write = self.remote.access() == Access::ReadWrite;
+        if job.lead.is_running.get() || now < job.pause.get().0 || !may_write {
             return;
         }
         let (led, stable) = job.seen.replace((standing.leads, standing.stable));
@@ -313,7 +321,21 @@ impl Job {
     fn new(id: TopicPartition, replica: Rc<dyn Replica>) -> Job {
         let (policy, tier, arrivals, position, eviction, lead, leading, seen, pause) =
             Default::default();
-        Job { id, replica, policy, tier, arrivals, position, eviction, lead, leading, seen, pause }
+        let found = Cell::default();
+        Job {
+            id,
+            replica,
+            policy,
+            tier,
+            arrivals,
+            position,
+            found,
+            eviction,
+            lead,
+            leading,
+            seen,
+            pause,
+        }
     }
 
     /// Its topic has given up the tier. A round that still runs does nothing more.

@@ -73,6 +73,8 @@ pub enum Cause {
     Unreachable,
     /// The server refuses the request for another reason.
     Refused,
+    /// This broker's settings forbid changes to the bucket.
+    ReadOnly,
     /// An object does not exist.
     Missing,
     /// An object has other bytes than were written.
@@ -87,14 +89,23 @@ impl Cause {
         Cause::Throttled,
         Cause::Unreachable,
         Cause::Refused,
+        Cause::ReadOnly,
         Cause::Missing,
         Cause::Damaged,
     ];
 
     /// Its name in findings and metrics.
     pub fn name(self) -> &'static str {
-        ["denied", "no-bucket", "throttled", "unreachable", "refused", "missing", "damaged"]
-            [self as usize]
+        match self {
+            Cause::Denied => "denied",
+            Cause::NoBucket => "no-bucket",
+            Cause::Throttled => "throttled",
+            Cause::Unreachable => "unreachable",
+            Cause::Refused => "refused",
+            Cause::ReadOnly => "read-only",
+            Cause::Missing => "missing",
+            Cause::Damaged => "damaged",
+        }
     }
 }
 

@@ -98,6 +98,8 @@ pub struct Settings {
     pub readers: usize,
     /// The threads for all other requests.
     pub writers: usize,
+    /// Whether the bucket must not be changed.
+    pub is_read_only: bool,
 }
 
 /// The sizes of one shard's objects and buffers, in bytes.

@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use coordinator::cluster::tiers::{READ_ONLY, TierMutant};
 use engine::env::Slice;
 use engine::ids::TopicId;
+use engine::mutants::is_active;
 use engine::time::Instant;
 
 use crate::bucket::{Answer, Bucket, Cause, Fault, Operation};
@@ -20,6 +22,8 @@ const THROTTLED_FOR: Duration = Duration::from_secs(60);
 /// A bad object stays until it is read, or for so long.
 const BAD_FOR: Duration = Duration::from_secs(24 * 3_600);
 const BAD_OBJECTS_MAX: usize = 100;
+/// The end of an upload that is read back.
+const TAIL_BYTES: usize = 512;
 
 /// A clock that all threads of the broker share.
 pub type Clock<'a> = &'a dyn Fn() -> Instant;
@@ -42,8 +46,19 @@ pub struct Remote {
     pub(crate) upload_rate: Rate,
     pub(crate) download_rate: Rate,
     faults: Mutex<Faults>,
+    access: Mutex<Access>,
     /// By shard.
     figures: Mutex<BTreeMap<usize, BTreeMap<TopicId, Figures>>>,
+}
+
+/// Whether a broker may change its bucket.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// The broker has yet to learn the cluster's settings.
+    Undecided,
+    ReadOnly,
+    ReadWrite,
 }
 
 /// The bytes of some partitions' leaders, by tier.
@@ -110,6 +125,7 @@ impl Remote {
             upload_rate,
             download_rate,
             faults,
+            access: Mutex::new(Access::ReadWrite),
             figures,
         }
     }
@@ -117,6 +133,28 @@ impl Remote {
     /// The store, if the broker has one.
     pub fn bucket(&self) -> Option<&dyn Bucket> {
         self.bucket.as_deref()
+    }
+
+    #[doc(hidden)]
+    pub fn access(&self) -> Access {
+        *self.access.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[doc(hidden)]
+    pub fn set_access(&self, access: Access) {
+        *self.access.lock().unwrap_or_else(PoisonError::into_inner) = access;
+    }
+
+    fn check_access(&self) -> Result<(), Fault> {
+        let message = match self.access() {
+            Access::ReadWrite => return Ok(()),
+            Access::Undecided => "this broker has not joined its cluster yet".into(),
+            Access::ReadOnly => format!(
+                "{READ_ONLY} is true, so nothing is uploaded or evicted. A cluster sets that when it \
+                 has moved or is a copy. If no other copy will run again, unset it"
+            ),
+        };
+        Err(Fault::new(Cause::ReadOnly, message))
     }
 
     fn lock(&self) -> MutexGuard<'_, Faults> {
@@ -154,6 +192,9 @@ impl Remote {
         );
         // Several blocks of one object may be bad.
         all.dedup();
+        if self.bucket.is_some() && self.access() == Access::ReadOnly {
+            all.extend(self.check_access().err());
+        }
         all
     }
 
@@ -184,6 +225,13 @@ impl Remote {
 
     async fn call(&self, operation: Operation, now: Clock<'_>) -> Result<Answer, Fault> {
         let kind = operation.kind();
+        let answer = self.request(operation).await;
+        self.note(kind, answer.as_ref().err(), now);
+        answer
+    }
+
+    async fn request(&self, operation: Operation) -> Result<Answer, Fault> {
+        let kind = operation.kind();
         let answer = match &self.bucket {
             Some(bucket) => bucket.call(operation).await,
             None => Err(Fault::new(
@@ -192,11 +240,16 @@ impl Remote {
             )),
         };
         self.requests[kind].fetch_add(1, Ordering::Relaxed);
-        self.failures[kind].fetch_add(answer.is_err().into(), Ordering::Relaxed);
+        answer
+    }
+
+    /// Notes how a request of this kind has ended.
+    fn note(&self, kind: usize, fault: Option<&Fault>, now: Clock<'_>) {
+        self.failures[kind].fetch_add(fault.is_some().into(), Ordering::Relaxed);
         let mut faults = self.lock();
-        match &answer {
+        match fault {
             // Only the caller knows whether the object should be there.
-            Err(fault) if fault.cause < Cause::Missing => {
+            Some(fault) if fault.cause < Cause::Missing => {
                 if faults.by_kind.iter().flatten().all(|(known, _)| known.cause != fault.cause) {
                     tracing::warn!(request = Operation::KINDS[kind], %fault, "the bucket fails");
                 }
@@ -212,15 +265,36 @@ impl Remote {
                 }
             }
         }
-        answer
     }
 
-    /// Stores an object.
+    /// Stores an object, and reads its end back: web consoles and proxies acknowledge anything.
     pub async fn put(&self, key: &str, bytes: Slice, now: Clock<'_>) -> Result<(), Fault> {
-        let len = bytes.len() as u64;
-        self.call(Operation::Put(key.into(), bytes), now).await?;
-        self.uploaded_bytes.fetch_add(len, Ordering::Relaxed);
+        self.check_access()?;
+        let put = Operation::Put(key.into(), bytes.clone());
+        let kind = put.kind();
+        let stored = async {
+            self.request(put).await?;
+            match self.read_back(key, &bytes).await {
+                // They may have been damaged on their way back.
+                Err(fault) if fault.cause == Cause::Damaged => self.read_back(key, &bytes).await,
+                read => read,
+            }
+        };
+        let stored = stored.await.map_err(not_stored);
+        self.note(kind, stored.as_ref().err(), now);
+        stored?;
+        self.uploaded_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         Ok(())
+    }
+
+    async fn read_back(&self, key: &str, bytes: &[u8]) -> Result<(), Fault> {
+        if is_active(TierMutant::TrustsAcknowledgements) {
+            return Ok(());
+        }
+        let from = bytes.len().saturating_sub(TAIL_BYTES);
+        let range = Some(from as u64..bytes.len() as u64).filter(|range| !range.is_empty());
+        let read = self.request(Operation::Get(key.into(), range)).await?.bytes;
+        if read == bytes[from..] { Ok(()) } else { Err(damaged(key, "it has other bytes")) }
     }
 
     /// Reads an object, or a range of it.
@@ -237,6 +311,7 @@ impl Remote {
 
     /// Removes an object.
     pub async fn delete(&self, key: &str, now: Clock<'_>) -> Result<(), Fault> {
+        self.check_access()?;
         self.call(Operation::Delete(key.into()), now).await?;
         self.on_good_object(key);
         Ok(())
@@ -273,6 +348,18 @@ impl Listing {
     pub fn new(prefix: String, after: String) -> Listing {
         Listing { prefix, after: Some(after) }
     }
+}
+
+/// An upload that cannot be read back is a fault of the server, and not of one object.
+fn not_stored(fault: Fault) -> Fault {
+    if fault.cause < Cause::Missing {
+        return fault;
+    }
+    let message = format!(
+        "the server acknowledges an upload and does not return it, so the endpoint may not be that of \
+         the bucket's S3 interface ({fault})"
+    );
+    Fault::new(Cause::Refused, message)
 }
 
 /// The fault of an object whose bytes are not what was written.

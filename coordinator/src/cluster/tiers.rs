@@ -50,7 +50,17 @@ pub enum TierMutant {
     InheritsSeal,
     /// The next leader tells its offsets before it has begun at the tier's end.
     AnswersBeforeItLeads,
+    /// An upload counts as stored when the server has acknowledged it.
+    TrustsAcknowledgements,
+    /// A replica evicts what another has uploaded, without a look at its own bucket.
+    EvictsUnseen,
+    /// A copy of a cluster goes on writing to the bucket of the original.
+    CopyWritesBucket,
 }
+
+/// The setting that keeps brokers from changing their bucket.
+#[doc(hidden)]
+pub const READ_ONLY: &str = "remote.log.storage.read.only";
 
 /// The tier of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

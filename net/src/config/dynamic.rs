@@ -42,6 +42,7 @@ const OF_THE_TABLE: &[&str] = &[
     tiering::LOOKUP_TIMEOUT.name,
     tiering::FETCH_WAIT.name,
     tiering::READERS.name,
+    tiering::READ_ONLY.name,
     tiering::UPLOAD_INTERVAL.name,
 ];
 

@@ -595,6 +595,7 @@ pub static SETTINGS: &[Setting] = &[
     super::healing::SCRUB_INTERVAL,
     super::healing::SCRUB_RATE,
     super::tiering::ENABLE,
+    super::tiering::READ_ONLY,
     super::tiering::BUCKET,
     super::tiering::ENDPOINT,
     super::tiering::REGION,

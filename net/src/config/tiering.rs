@@ -38,6 +38,9 @@ pub fn in_force(settings: &[Shown], dynamic: &Dynamic) -> Settings {
     (all.upload_rate, all.download_rate) = (number(&COPY_RATE), number(&FETCH_RATE));
     (all.readers, all.writers) = (number(&READERS) as usize, number(&COPIERS) as usize);
     (all.lookup_timeout, all.fetch_wait) = (millis(&LOOKUP_TIMEOUT), millis(&FETCH_WAIT));
+    // A file that forbids writes cannot be overruled.
+    all.is_read_only = READ_ONLY.flag_in(settings)
+        || dynamic.text(READ_ONLY.name).is_some_and(|text| flag(text.trim()) == Ok(true));
     all
 }
 
@@ -114,6 +117,15 @@ pub(super) const ENABLE: Setting = row(
     "false",
     "",
     "Whether topics may have a second tier in a bucket or a directory.",
+    Apply::Checked,
+);
+
+pub(super) const READ_ONLY: Setting = row(
+    coordinator::cluster::tiers::READ_ONLY,
+    Values::Flag,
+    "false",
+    "",
+    "Whether nothing is uploaded, evicted or deleted; a cluster sets it when it is in a new place.",
     Apply::Checked,
 );
 

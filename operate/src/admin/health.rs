@@ -68,7 +68,8 @@ pub struct Finding {
     /// `offline`, `under-min-isr`, `under-replicated`, `skew`, `voters-missing`, `voters-even`,
     /// `too-few-replicas`, `limit-reached`, `dir-stalled`, `dir-slow`, `dir-recovering`, `broker-cut-off`,
     /// `broker-unreached`, `awaiting-logs`, `shards-unequal`, `replica-damaged`, `bucket-denied`,
-    /// `bucket-missing`, `bucket-throttled`, `bucket-unreachable`, `bucket-refusing`, `object-missing` or `object-damaged`.
+    /// `bucket-missing`, `bucket-throttled`, `bucket-unreachable`, `bucket-refusing`, `bucket-read-only`,
+    /// `object-missing` or `object-damaged`.
     pub kind: &'static str,
     /// The incident in `ringbolt help incidents`.
     pub incident: &'static str,

@@ -1,10 +1,22 @@
-//! Local retention: a replica removes the segments that are uploaded, and too old or too many for its disk.
+//! Local retention: a replica removes the segments that are uploaded, and too old or too many for its disk. It first
+//! finds their objects in its own bucket, because the leader that uploaded them may have another.
 
+use std::ops::Range;
 use std::rc::Rc;
 
-use engine::ids::Offset;
+use coordinator::cluster::tiers::{Tier, TierMutant};
+use engine::ids::{Offset, TopicPartition};
+use engine::mutants::is_active;
 
+use super::metadata::Need;
 use super::{Archive, Job};
+use crate::bucket::Fault;
+use crate::manifest::Object;
+use crate::remote::{Access, damaged};
+
+/// The start of a batch up to its magic byte.
+const HEAD_BYTES: u64 = 17;
+const MAGIC: u8 = 2;
 
 impl Archive {
     pub(super) async fn evict(self: Rc<Self>, job: Rc<Job>) {
@@ -38,6 +50,17 @@ impl Archive {
             to = to.max(segment.offsets.end);
             self.host.turn().await;
         }
+        if self.remote.access() != Access::ReadWrite {
+            // The objects may belong to another cluster, which deletes them when it likes.
+            to = tier.start;
+        }
+        let mut unseen = standing.start.max(job.found.get())..to;
+        if let Err(fault) = self.find_objects(job.id, &tier, &mut unseen).await {
+            tracing::debug!(id = %job.id, %fault, "segments stay until their objects are found");
+            let ends = segments.iter().map(|it| it.offsets.end);
+            to = ends.filter(|end| *end <= unseen.start).fold(tier.start, Offset::max);
+        }
+        job.found.set(unseen.start);
         if to > standing.start {
             tracing::debug!(id = %job.id, %to, "uploaded segments are evicted");
             job.replica.evict(to).await?;
@@ -47,5 +70,53 @@ impl Archive {
             let _ = job.locate(tier.frontier()).await;
         }
         Ok(())
+    }
+
+    /// Checks that this broker's bucket has those of a partition's `offsets` that its present entry covers.
+    #[doc(hidden)]
+    pub async fn has_stored(
+        &self,
+        id: TopicPartition,
+        mut offsets: Range<Offset>,
+    ) -> Result<(), Fault> {
+        let Some(tier) = self.host.image().cluster().tiers().get(id).cloned() else {
+            return Ok(());
+        };
+        self.find_objects(id, &tier, &mut offsets).await
+    }
+
+    /// Looks for the object of each offset, and advances `unseen` past those that it finds.
+    pub(super) async fn find_objects(
+        &self,
+        id: TopicPartition,
+        tier: &Tier,
+        unseen: &mut Range<Offset>,
+    ) -> Result<(), Fault> {
+        let (from, to) = (unseen.start.max(tier.start), unseen.end.min(tier.end));
+        if from >= to || is_active(TierMutant::EvictsUnseen) {
+            return Ok(());
+        }
+        let mut objects = self.objects(id, tier, from).await?;
+        while unseen.start < to
+            && let Some(object) = objects.next().await?.filter(|it| it.base < to.value())
+        {
+            let name = format!("{}#head", object.key);
+            let need = Need::Below(id, object.end());
+            self.verified(&name, async || self.read_head(object).await, need).await?;
+            unseen.start = object.end();
+        }
+        Ok(())
+    }
+
+    async fn read_head(&self, object: &Object) -> Result<(), Fault> {
+        let head = self.remote.get(&object.key, Some(0..HEAD_BYTES), &self.clock()).await?;
+        let is_its = head.len() as u64 == HEAD_BYTES
+            && head.starts_with(&object.base.to_be_bytes())
+            && head.ends_with(&[MAGIC]);
+        if is_its {
+            Ok(())
+        } else {
+            Err(damaged(&object.key, "it does not begin with its first batch"))
+        }
     }
 }

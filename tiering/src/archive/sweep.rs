@@ -19,6 +19,7 @@ use super::{Archive, Job};
 use crate::Wait;
 use crate::bucket::Fault;
 use crate::keys::{self, Area};
+use crate::remote::Access;
 use crate::remote::Listing;
 use crate::restore::Seal;
 use crate::tasks::try_all;
@@ -194,7 +195,8 @@ impl Archive {
             let _ = self.remote.list(&mut probe, &self.clock()).await;
             let image = self.host.image();
             let is_first = image.brokers().find(|it| it.is_active()).is_some_and(|it| it.id == me);
-            let purges = Vec::from_iter(image.cluster().tiers().purges().filter(|_| is_first));
+            let may_purge = is_first && self.remote.access() == Access::ReadWrite;
+            let purges = Vec::from_iter(image.cluster().tiers().purges().filter(|_| may_purge));
             drop(image);
             for (topic, below) in purges {
                 let purge = async {

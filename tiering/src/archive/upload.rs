@@ -283,10 +283,10 @@ impl Archive {
             };
             // After a timeout the server has had its pause.
             let is_brief = self.host.now().since(begun) < PAUSES[3];
-            match pauses
-                .next()
-                .filter(|_| is_brief && !matches!(fault.cause, Cause::Denied | Cause::NoBucket))
-            {
+            match pauses.next().filter(|_| {
+                is_brief
+                    && !matches!(fault.cause, Cause::Denied | Cause::NoBucket | Cause::ReadOnly)
+            }) {
                 Some(pause) => self.sleep(pause).await,
                 None => return Err(fault),
             }

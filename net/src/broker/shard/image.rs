@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use coordinator::image::Image;
 use coordinator::image::delta::Delta;
+use tiering::remote::Access;
 
 use crate::broker::key_stores;
 use crate::broker::options::Options;
@@ -37,6 +38,14 @@ impl<E: NetEnv> Shard<E> {
             self.partitions().archive().on_purges();
         }
         self.take_settings(&image);
+        if self.index == 0 {
+            let is_read_only = self.partitions().archive().settings().is_read_only;
+            self.options().remote.set_access(if is_read_only {
+                Access::ReadOnly
+            } else {
+                Access::ReadWrite
+            });
+        }
         for replica in delta.replica_changes(me).filter(|replica| self.owns(replica.id)) {
             if let Some(after) = replica.after
                 && replica.before.is_none_or(|it| it.leader != after.leader)

@@ -101,6 +101,7 @@ fn of_bucket(faults: &[BucketFault]) -> Finding {
         "denied" => (Severity::Critical, "bucket-denied"),
         "no-bucket" => (Severity::Critical, "bucket-missing"),
         "throttled" => (Severity::Warning, "bucket-throttled"),
+        "read-only" => (Severity::Warning, "bucket-read-only"),
         "unreachable" => (Severity::Critical, "bucket-unreachable"),
         "missing" => (Severity::Critical, "object-missing"),
         "damaged" => (Severity::Critical, "object-damaged"),
@@ -110,7 +111,11 @@ fn of_bucket(faults: &[BucketFault]) -> Finding {
         0 => String::new(),
         more => format!(" (and {more} more)"),
     };
-    let subject = if kind.starts_with("bucket-") { "its bucket fails: " } else { "" };
+    let subject = match kind {
+        "bucket-read-only" => "its bucket is read-only: ",
+        _ if kind.starts_with("bucket-") => "its bucket fails: ",
+        _ => "",
+    };
     let text = format!("{subject}{}{more}", faults[0].message.trim_end_matches('.'));
     Finding::new(severity, kind, "failing-bucket", text)
 }
