@@ -46,6 +46,7 @@ mod producer_ids;
 mod random;
 mod reassignments;
 mod refusal;
+mod relocation;
 mod report;
 mod reports;
 mod request;
@@ -63,6 +64,8 @@ pub use mutant::{HealingMutant, Mutant};
 pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name, is_internal};
 pub use past::{Past, RUNS_MAX};
 pub use refusal::{Refusal, Why};
+#[doc(hidden)]
+pub use relocation::EPOCH_LEAP_MIN;
 pub use report::{DirReport, DirState, LogEnd, LogReport, Report};
 pub use request::*;
 pub use rules::Rules;

@@ -239,6 +239,7 @@ fn serve(
         let opened = bucket.location.open().map_err(|why| format!("{}: {why}", bucket.location))?;
         options.remote =
             Arc::new(Remote::new(Some(opened), Keys::new(&bucket.prefix, &identity.cluster)));
+        options.remote.set_access(tiering::remote::Access::Undecided);
         banner.lines.push(format!("tiered storage in {}", bucket.location));
     }
     if serves {
@@ -254,7 +255,8 @@ fn serve(
         );
     }
     let dirs = Arc::new(others.all());
-    let options = Arc::new(Options { quorum, security, dirs: dirs.clone(), ..options });
+    let has_moved = session.has_moved();
+    let options = Arc::new(Options { quorum, has_moved, security, dirs: dirs.clone(), ..options });
     let node = Arc::new(Node {
         config: options.broker.clone(),
         addresses,
@@ -458,6 +460,10 @@ fn watch(
                 if serving == to_shards.len()
                     && let Some(ready) = ready.take()
                 {
+                    // A broker that is the whole cluster has registered by now.
+                    if directory.borrow().session.has_moved() {
+                        directory.borrow_mut().session.registered(lock)?;
+                    }
                     ready()?;
                 }
             }

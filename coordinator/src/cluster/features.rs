@@ -76,6 +76,10 @@ pub const STARTED_UNCLEAN: &str = "ringbolt.started.unclean";
 /// Listed in the same way by a broker that has a bucket.
 pub const HAS_BUCKET: &str = "ringbolt.has.bucket";
 
+/// Listed in the same way by a broker whose directory is a copy, or was last used in another place.
+#[doc(hidden)]
+pub const HAS_MOVED: &str = "ringbolt.has.moved";
+
 const fn feature(name: &'static str, min: i16, max: i16, initial: i16) -> Feature {
     Feature { name, range: FeatureRange { min, max }, initial }
 }

@@ -9,6 +9,7 @@ use super::changes::Changes;
 use super::sweeps::{Cursor, Task};
 use super::{
     Controller, Loss, Mutant, Refusal, Registered, Registration, Soft, Why, features, liveness,
+    relocation,
 };
 use crate::cluster::features::{self as levels, METADATA_VERSION};
 use crate::cluster::{Broker, Cluster, ClusterId, DirectoryId, Incarnation};
@@ -43,6 +44,10 @@ pub(super) fn register(
         soft.sweeps.resume_later(Task::Register(token, Box::new(registration)), rest);
         return Ok(None);
     }
+    let epoch = match again {
+        Some(again) => again.epoch,
+        None => relocation::begin_session(seen, &registration, records),
+    };
     let Registration {
         endpoints, rack, cluster: belongs_to, incarnation, directory, clock, ..
     } = registration;
@@ -55,7 +60,7 @@ pub(super) fn register(
     features::begin(cluster, &ranges, records);
     let mut broker = Broker {
         id,
-        epoch: BrokerEpoch(cluster.last_broker_epoch().0 + 1),
+        epoch,
         incarnation,
         directory,
         endpoints,
@@ -67,14 +72,13 @@ pub(super) fn register(
     };
     if let Some(again) = again {
         // The same run registers again: it may have missed the response.
-        let Broker { epoch, fenced, registered, stopping, .. } = **again;
-        broker = Broker { epoch, fenced, registered, stopping, ..broker };
+        let Broker { fenced, registered, stopping, .. } = **again;
+        broker = Broker { fenced, registered, stopping, ..broker };
         if broker == **again {
             soft.heard(seen, id, epoch, None, clock);
             return Ok(Some(Registered { cluster: cluster_id, epoch, clock: soft.clock(seen) }));
         }
     }
-    let epoch = broker.epoch;
     records.push(Record::BrokerRegistered(Arc::new(broker)));
     if again.is_none() {
         if lost == Loss::Recent {
@@ -173,7 +177,7 @@ fn check(
             format!("Broker {} is already registered with directory {directory}", other.id);
         return Err(Refusal::new(Why::RegistrationInvalid, message));
     }
-    Ok(())
+    relocation::check(seen, soft, registration)
 }
 
 /// Whether the broker's last run is surely over: this run is the same one, or holds the lock of its
@@ -193,8 +197,8 @@ fn rivalry(known: &Broker, directory: DirectoryId) -> String {
     if known.directory == directory {
         format!(
             "broker {id} runs{at}, and this data directory is a copy of its own. Two processes \
-             cannot be one broker: stop one of them, or begin another broker with a node.id of its \
-             own and an empty directory"
+             cannot be one broker: stop one of them, or begin another broker with a node.id and a \
+             new directory of its own"
         )
     } else {
         format!("another broker with node.id {id} runs{at}: give this one a node.id of its own")

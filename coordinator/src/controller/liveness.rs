@@ -162,6 +162,13 @@ impl Soft {
         })
     }
 
+    /// Whether the broker has sent this controller a heartbeat in its present session.
+    pub(super) fn has_heartbeat(&self, broker: &Broker) -> bool {
+        self.sessions
+            .get(&broker.id)
+            .is_some_and(|it| it.epoch == broker.epoch && it.beat.is_some())
+    }
+
     /// Another run of a broker finds its id taken. Returns whether the id's owner is still alive:
     /// it has sent heartbeats for a whole session since. Until then the owner may have just
     /// stopped.

@@ -101,4 +101,8 @@ pub enum HealingMutant {
     RebuildsWhole,
     /// A broker that is fenced or registers in several steps stays active until the last one.
     LeavingBrokerRejoins,
+    /// A copy is given up without a proof, and a closed connection means that the other replica lacks the range.
+    RebuildsUnproven,
+    /// The brokers of a copied cluster contact those that its metadata names, before they are heard or fenced.
+    JoinsInheritedBrokers,
 }

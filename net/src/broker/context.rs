@@ -252,7 +252,8 @@ impl<E: NetEnv> ShardContext<E> {
     pub fn peer_address(&self, broker: BrokerId) -> Option<String> {
         let listener = &self.options().quorum.as_ref()?.peer_listener;
         let image = self.image();
-        let broker = image.broker(broker)?;
+        // In a copy of a cluster, the address of a fenced broker is that of the original.
+        let broker = image.broker(broker).filter(|broker| !broker.fenced)?;
         let endpoint = broker.endpoints.iter().find(|e| e.listener == *listener)?;
         Some(match endpoint.host.contains(':') {
             true => format!("[{}]:{}", endpoint.host, endpoint.port),

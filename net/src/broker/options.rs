@@ -71,6 +71,8 @@ pub struct Options {
     pub cluster: ClusterId,
     /// This node's place in a cluster of several nodes; `None`: it is the only node.
     pub quorum: Option<QuorumOptions>,
+    /// Whether its directory is a copy, or was last used on another machine or under another path.
+    pub has_moved: bool,
     /// How much the throttled replicas of this broker's leaders have been sent, on all shards.
     pub throttle: Arc<Throttle>,
     /// The shards' metrics.
@@ -168,6 +170,7 @@ impl Options {
             tier_sizes: Sizes::within(sizing.tier_bytes()),
             cluster,
             quorum: None,
+            has_moved: false,
             throttle: Arc::default(),
             security: Arc::default(),
             usage: Arc::default(),

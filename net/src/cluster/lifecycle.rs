@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::cluster::features::{
-    FEATURES, FeatureRange, HAS_BUCKET, STARTED_UNCLEAN, UNSYNCED_BY_DEFAULT,
+    FEATURES, FeatureRange, HAS_BUCKET, HAS_MOVED, STARTED_UNCLEAN, UNSYNCED_BY_DEFAULT,
 };
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::controller::{
@@ -99,6 +99,9 @@ impl<E: NetEnv> Lifecycle<E> {
         if options.remote.bucket().is_some() {
             registration.features.insert(HAS_BUCKET.into(), FeatureRange::OFF);
         }
+        if options.has_moved {
+            registration.features.insert(HAS_MOVED.into(), FeatureRange::OFF);
+        }
         let membership = Lifecycle(Rc::new(Inner {
             shard: shard.clone(),
             access: access.clone(),
@@ -159,6 +162,7 @@ impl<E: NetEnv> Lifecycle<E> {
                 inner.epoch.set(registered.epoch);
                 // The controller now knows of the possible loss, which is reported only once.
                 inner.registration.borrow_mut().lost = Loss::Nothing;
+                inner.registration.borrow_mut().features.remove(HAS_MOVED);
                 // If it is unregistered while it runs, its directory is still no backup.
                 let run = inner.registration.borrow().incarnation;
                 if let Some(runs) = &mut inner.registration.borrow_mut().previous

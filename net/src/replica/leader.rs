@@ -17,6 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::controller::EPOCH_LEAP_MIN;
 use engine::ids::{BrokerEpoch, BrokerId, TopicPartition};
 use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::time::Instant;
@@ -221,7 +222,10 @@ pub fn validate<E: NetEnv>(
     let image = shard.image();
     let validate = |fetch: &ReplicaFetch| {
         let known = image.broker(fetch.replica).map(|broker| broker.epoch);
-        if known.is_some_and(|known| known > fetch.broker_epoch) {
+        // It belongs to a copy of this cluster that advertises this broker's address.
+        let is_foreign =
+            fetch.broker_epoch.0 > image.cluster().last_broker_epoch().0 + EPOCH_LEAP_MIN;
+        if is_foreign || known.is_some_and(|known| known > fetch.broker_epoch) {
             return Err(FetchFault::NotReplica);
         }
         let partition = shard.partitions().opened(fetch.part.id).ok_or(FetchFault::NotLeader)?;

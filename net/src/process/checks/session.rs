@@ -21,6 +21,8 @@ use super::{DataLock, Failed, Reserve, mounts};
 
 pub(super) const SESSION_FILE: &str = "session.properties";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+const MACHINE_ID: &str = "/etc/machine-id";
+const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 /// In place of a boot id, when the node stopped cleanly.
 const CLEAN: &str = "clean";
 /// In place of a boot id, when the device failed: a sync that succeeds after one that failed may
@@ -57,6 +59,10 @@ struct Noted {
     created: Option<u128>,
     /// The [`mounts::digest`] of the log directories; `None`: an older release wrote the file.
     mounts: Option<u32>,
+    /// The [`place`] of the last run; `None`: an older release wrote the file.
+    place: Option<u32>,
+    /// Whether the directory has been copied or moved since a run last registered.
+    has_moved: bool,
 }
 
 impl Session {
@@ -87,11 +93,10 @@ impl Session {
         let (noted, lost, is_copy) = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let (directory, past) = (DirectoryId::random(random()), Some(Past::new()));
-                (
-                    Noted { directory, end: CLEAN.into(), past, created: None, mounts: None },
-                    Loss::Nothing,
-                    false,
-                )
+                let (created, mounts, place, has_moved) = Default::default();
+                let end = CLEAN.into();
+                let noted = Noted { directory, end, past, created, mounts, place, has_moved };
+                (noted, Loss::Nothing, false)
             }
             Err(error) => return Err(failed(error)),
             Ok(bytes) => {
@@ -130,7 +135,10 @@ impl Session {
         if is_alone {
             past.registered();
         }
-        let noted = Noted { end: boot, past: Some(past), mounts: Some(mounts), ..noted };
+        let place = Some(place(dir));
+        let has_moved = noted.has_moved || is_copy || noted.place.is_some() && noted.place != place;
+        let (past, mounts) = (Some(past), Some(mounts));
+        let noted = Noted { end: boot, past, mounts, place, has_moved, ..noted };
         let mut session = Session { dir: dir.to_owned(), noted, run, previous, succeeds };
         session.write().map_err(failed)?;
         Ok(session)
@@ -146,9 +154,15 @@ impl Session {
         self.noted.past.as_ref().map_or(Loss::Nothing, |past| past.lost)
     }
 
+    /// Whether the directory has been copied or moved, and the controller does not know yet.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.noted.has_moved
+    }
+
     /// Notes that the controller has taken this run's registration, and so knows what was lost.
     pub fn registered(&mut self, lock: &DataLock) -> io::Result<()> {
         self.noted.past.iter_mut().for_each(Past::registered);
+        self.noted.has_moved = false;
         let _room = Reserve::open(lock, &self.dir);
         self.write()
     }
@@ -182,8 +196,18 @@ fn boot_id() -> String {
     fs::read_to_string(BOOT_ID).map(|id| id.trim().to_string()).unwrap_or_default()
 }
 
+/// A digest of the machine and the directory's path, which differs for most snapshots of a whole volume. A container
+/// has no machine id, and a new host name with each start.
+fn place(dir: &Path) -> u32 {
+    let read = |file: &str| fs::read_to_string(file).unwrap_or_default().trim().to_owned();
+    let machine = read(MACHINE_ID);
+    let host = if machine.is_empty() { String::new() } else { read(HOST_NAME) };
+    let path = fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
+    engine::crc::crc32c(format!("{machine} {host} {}", path.display()).as_bytes())
+}
+
 fn body(noted: &Noted) -> String {
-    let Noted { directory, end, past, created, mounts } = noted;
+    let Noted { directory, end, past, created, mounts, place, has_moved } = noted;
     let mut body = format!(
         "# This directory's name, and how the last run here ended.\n\
          directory.id={:032x}\nboot.id={end}\n",
@@ -196,6 +220,9 @@ fn body(noted: &Noted) -> String {
     }
     if let Some(mounts) = mounts {
         body += &format!("mounts={mounts}\n");
+    }
+    if let Some(place) = place {
+        body += &format!("place={place}\nmoved={has_moved}\n");
     }
     if let Some(created) = created {
         body += &format!("created={created}\n");
@@ -228,7 +255,9 @@ fn parse(bytes: &[u8]) -> Result<Noted, &'static str> {
     let created = value("created").map(str::parse).transpose();
     let created = created.map_err(|_| "invalid creation time")?;
     let mounts = value("mounts").map(str::parse).transpose().map_err(|_| "invalid mounts")?;
-    Ok(Noted { directory, end, past, created, mounts })
+    let place = value("place").map(str::parse).transpose().map_err(|_| "invalid place")?;
+    let has_moved = value("moved") == Some("true");
+    Ok(Noted { directory, end, past, created, mounts, place, has_moved })
 }
 
 #[cfg(test)]
@@ -328,6 +357,19 @@ mod tests {
         registered(&dir);
         fs::write(&file, hot).unwrap();
         assert!(!begin(&dir).unwrap().succeeds);
+    }
+
+    #[test]
+    fn a_move_is_remembered_until_the_controller_knows() {
+        let root = tempfile::tempdir().unwrap();
+        let (dir, moved) = (root.path().join("one"), root.path().join("other"));
+        end(registered(&dir));
+        assert!(!begin(&dir).unwrap().has_moved());
+        fs::rename(&dir, &moved).unwrap();
+        assert!(begin(&moved).unwrap().has_moved());
+        assert!(begin(&moved).unwrap().has_moved(), "killed before it registered");
+        end(registered(&moved));
+        assert!(!begin(&moved).unwrap().has_moved());
     }
 
     #[test]
