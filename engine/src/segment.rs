@@ -334,7 +334,8 @@ fn extend((from, to): (u64, u64), range: Range<u64>) -> (u64, u64) {
 }
 
 /// Path of the data file of the segment at `base`.
-pub(crate) fn log_path(dir: &Path, base: Offset) -> PathBuf {
+#[doc(hidden)]
+pub fn log_path(dir: &Path, base: Offset) -> PathBuf {
     dir.join(format!("{:020}.log", base.value()))
 }
 
@@ -390,7 +391,8 @@ impl Anew {
 }
 
 /// The base offset in a file name, if it names a segment's data file.
-pub(crate) fn parse_log_name(name: &str) -> Option<Offset> {
+#[doc(hidden)]
+pub fn parse_log_name(name: &str) -> Option<Offset> {
     parse_offset(name.strip_suffix(".log")?)
 }
 

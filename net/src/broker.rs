@@ -36,7 +36,7 @@ pub(crate) use shard::{background, decide, key_stores, ready_set};
 pub use shard::{calls, forwarded, isr, mesh, strays, survey};
 pub(crate) use storage::files;
 pub use storage::log_dirs;
-use storage::{extents, inventory};
+use storage::{extents, holdings, inventory};
 
 /// The former home of [`Tenant`](crate::limits::Tenant).
 pub mod shares {

@@ -112,25 +112,24 @@ pub async fn read_replica<E: NetEnv>(
         TopicPartition { topic: request.topic_id, partition: PartitionIndex(request.partition) };
     let read = async move |shard: &Shard<E>| {
         let from = Offset::from_wire(request.offset).ok_or(ErrorCode::InvalidRequest)?;
+        if request.only_checks {
+            return Ok(shard.partitions().check(id, from).await?.to_response());
+        }
         let partition = shard.opened(id).filter(|it| it.log().is_open());
         let copy =
             partition.ok_or(ErrorCode::ReplicaNotAvailable)?.log().copy_for_repair(from).await;
-        copy.map_err(|why| match why {
+        let copy = copy.map_err(|why| match why {
             Unserved::Absent => ErrorCode::OffsetOutOfRange,
             _ => ErrorCode::KafkaStorageError,
-        })
+        })?;
+        let (cleaned, batches) = (copy.cleaned.to_wire(), copy.batches.into());
+        Ok(ReadReplicaResponse { cleaned, batches, ..Default::default() })
     };
-    let copy = match context.authorize(Operation::ClusterAction, Resource::Cluster) {
+    let response = match context.authorize(Operation::ClusterAction, Resource::Cluster) {
         Err(code) => Err(code),
         Ok(()) if shard.owns(id) => Box::pin(read(shard)).await,
         Ok(()) => shard.call(shard.owner(id), read).answer().await,
     };
-    Ok(context.encode(&match copy {
-        Ok(copy) => ReadReplicaResponse {
-            error_code: ErrorCode::None,
-            cleaned: copy.cleaned.to_wire(),
-            batches: copy.batches.into(),
-        },
-        Err(error_code) => ReadReplicaResponse { error_code, ..Default::default() },
-    }))
+    let refusal = |error_code| ReadReplicaResponse { error_code, ..Default::default() };
+    Ok(context.encode(&response.unwrap_or_else(refusal)))
 }

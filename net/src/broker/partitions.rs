@@ -3,7 +3,8 @@
 //! * [`append`], [`read`] and [`query`] use a partition. [`throttle`] slows the reads for a replica that is being rebuilt.
 //! * [`roles`] gives a partition its role, and `lost` decides the fate of a replica that lacks records.
 //! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
-//! * `scrub` looks for damage, and [`repair`] mends it from other replicas.
+//! * `scrub` looks for damage, and [`repair`] mends it from other replicas. `renewal` rebuilds a whole copy once `proof` has
+//!   found a substitute, and `kept` removes the old files.
 //! * [`moves`] takes a partition to another log directory. `producers` counts idempotent producers. `tiers` and `tier_host` join a partition with the bucket.
 //! * `table`, `stale`, `unopened`, `pending_moves` and `recount` are parts of the state.
 
@@ -13,14 +14,12 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinator::cluster::Topic;
-use coordinator::controller::{Reply, Request};
 use engine::config::LogConfig;
 use engine::env::{Queue, Trouble};
-use engine::ids::{BrokerEpoch, TopicId, TopicPartition};
+use engine::ids::{TopicId, TopicPartition};
 use engine::log::OpenError;
 use engine::log::moving::remove_mark;
 use engine::prefetch::ROUND_ITEMS_MAX;
@@ -34,9 +33,9 @@ use tiering::archive::Archive;
 
 use crate::broker::concurrency::bounded;
 use crate::broker::context::ShardContext;
-use crate::broker::files::{discard, discarded, keep, remove_files, set_aside};
+use crate::broker::files::{discard, discarded, remove_files, set_aside};
 use crate::broker::log_dirs::{Twice, range_of};
-use crate::broker::lost::Opened;
+use crate::broker::lost::{Defect, Opened};
 use crate::broker::peers::Peers;
 use crate::broker::queues::Work;
 use crate::env::NetEnv;
@@ -45,15 +44,18 @@ use crate::metrics::survey::Traffic;
 
 pub mod append;
 pub(super) mod cleaner;
+mod kept;
 pub(super) mod lost;
 pub mod maintenance;
 pub mod moves;
 pub mod opening;
 mod pending_moves;
 pub(crate) mod producers;
+mod proof;
 pub mod query;
 pub mod read;
 mod recount;
+mod renewal;
 pub mod repair;
 pub mod roles;
 pub(super) mod scrub;
@@ -80,9 +82,6 @@ const CLOSING_MAX: usize = 32;
 /// faster than removing, so a client that creates and deletes topics would fill memory and disk otherwise.
 const DELETED_MAX: usize = 1_000;
 
-/// Pause before trying again to rebuild a damaged copy, when no other replica was complete.
-const RENEW_PAUSE: Duration = Duration::from_secs(5);
-
 /// How often a request that waits to open a partition looks whether another task has begun to.
 const QUEUED_LOOK: Duration = Duration::from_millis(50);
 
@@ -104,31 +103,6 @@ pub enum Unavailable {
     /// The process is stopping.
     #[error("the broker is stopping")]
     Stopping,
-}
-
-/// Why a copy has to be rebuilt.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Defect {
-    /// Some of it cannot be read.
-    Damaged,
-    /// It lacks older records. It is opened again if the other replicas turn out to be no better.
-    Gap,
-    /// It lacks its newest records, or all, and ceases to count as complete at once.
-    Gone,
-    /// It serves in spite of a gap.
-    Salvaged,
-}
-
-impl Defect {
-    fn of<E: NetEnv>(found: &Result<Opened<E>, OpenError>) -> Option<Defect> {
-        match found {
-            Ok(opened) => opened.needs_rebuild.then_some(Defect::Salvaged),
-            Err(OpenError::Device(_)) => None,
-            Err(OpenError::Damaged { .. } | OpenError::Gap { .. }) => Some(Defect::Damaged),
-            Err(OpenError::Incomplete { is_tail: false, .. }) => Some(Defect::Gap),
-            Err(OpenError::Incomplete { .. } | OpenError::Gone { .. }) => Some(Defect::Gone),
-        }
-    }
 }
 
 /// An opening or removal in progress. If it is given up, the
@@ -232,6 +206,8 @@ pub struct Partitions<E: NetEnv> {
     pub(crate) unopened: RefCell<Unopened>,
     /// Partitions whose damaged ranges are being repaired.
     repairing: RefCell<BTreeSet<TopicPartition>>,
+    /// Partitions whose kept copies are looked after, and whether there may be new ones.
+    releasing: RefCell<BTreeMap<TopicPartition, bool>>,
     /// Connections to other brokers, beside replication.
     pub(crate) peers: Peers<E>,
     /// Partitions that have something for other nodes.
@@ -253,6 +229,7 @@ impl<E: NetEnv> Partitions<E> {
             damaged: RefCell::default(),
             deleted: RefCell::default(),
             repairing: RefCell::default(),
+            releasing: RefCell::default(),
             peers: Peers::default(),
             stale: Stale::default(),
             moves: Moves::default(),
@@ -396,7 +373,7 @@ impl<E: NetEnv> Partitions<E> {
         let replication = self.cx.options().broker.replication;
         let defect = Defect::of(&found);
         let opened: Result<_, Arc<str>> = match found {
-            Err(OpenError::Device(error)) if is_short(&error) => {
+            Err(OpenError::Device(error)) if is_short(&error) || lost::awaits_bucket(&error) => {
                 if !was_short {
                     tracing::warn!(topic = %name, partition = %id.partition, %error,
                         "a partition could not be opened yet");
@@ -511,80 +488,7 @@ impl<E: NetEnv> Partitions<E> {
             discard(env, &stores.of(id).0).await?;
         }
         self.stale.settle(id);
-        lost::open(&self.cx, id, config).await
-    }
-
-    /// Whether the local copy is given up, to be rebuilt as a whole. It must not follow: a leader would take it for complete.
-    pub(crate) fn is_damaged(&self, id: TopicPartition) -> bool {
-        self.damaged.borrow().contains(&id)
-    }
-
-    /// Rebuilds a damaged copy in the background, as soon as another replica is complete. A cluster
-    /// of one broker has no such replica.
-    pub(crate) fn renew_soon(self: &Rc<Self>, id: TopicPartition) {
-        self.begin_renewal(id, Defect::Damaged);
-    }
-
-    fn begin_renewal(self: &Rc<Self>, id: TopicPartition, defect: Defect) {
-        if self.cx.options().quorum.is_none() || !self.damaged.borrow_mut().insert(id) {
-            return;
-        }
-        let partitions = self.clone();
-        self.cx.env().spawn(Queue::Background, async move {
-            partitions.renew(id, defect).await;
-            partitions.damaged.borrow_mut().remove(&id);
-            if partitions.cx.phase.stopping.value() == 0 {
-                let _ = partitions.get(id).await;
-            }
-        });
-    }
-
-    async fn renew(self: &Rc<Self>, id: TopicPartition, defect: Defect) {
-        let broker = self.cx.options().me;
-        let mut is_told = defect == Defect::Salvaged;
-        loop {
-            let image = self.cx.image();
-            let known = image.partition(id.topic, id.partition);
-            let Some(known) = known.filter(|known| known.replicas.contains(&broker)) else {
-                return;
-            };
-            // A salvaged copy may be open before its broker is elected.
-            let awaits_election = defect == Defect::Salvaged && known.leader.is_none();
-            if known.leader != Some(broker) && !awaits_election {
-                self.set_offline(id, "its copy is damaged and will be rebuilt").await;
-            }
-            let epoch = image.broker(broker).map_or(BrokerEpoch(-1), |broker| broker.epoch);
-            let request = Request::LostReplicas {
-                broker,
-                epoch,
-                partitions: vec![id],
-                are_gone: defect == Defect::Gone,
-            };
-            match self.cx.control(request).await {
-                Some(Reply::LostReplicas(Ok(replaced))) if replaced.contains(&id) => {
-                    tracing::warn!(%id, "a damaged or lost copy is given up, and rebuilt from another replica");
-                    return self.remove(id).await;
-                }
-                Some(Reply::LostReplicas(Ok(_))) if !std::mem::replace(&mut is_told, true) => {
-                    let topic = image.topic_by_id(id.topic).map_or("", |it| &*it.name);
-                    tracing::warn!(%id, "a copy is damaged or lost, and no complete replica runs. Start one. \
-                        To go on with an incomplete one, stop each broker that logs an error for it, and run \
-                        `ringbolt cluster elect --unclean -t {topic} -p {}`", id.partition);
-                }
-                _ => {}
-            }
-            let stopping = async {
-                let _ = self.cx.phase.stopping.reach(1).await;
-            };
-            let later = self.cx.env().sleep_until(self.cx.env().now().after(RENEW_PAUSE));
-            future::or(stopping, later).await;
-            if self.cx.phase.stopping.value() > 0 {
-                return;
-            }
-            if defect == Defect::Gap && lost::is_last_resort(&self.cx, id) {
-                return drop(self.take_out(id, || false).await);
-            }
-        }
+        lost::open(&self.cx, &self.archive, id, config).await
     }
 
     /// Closes a partition cleanly. It cannot be reopened while the returned guard lives. `None`:
@@ -703,24 +607,6 @@ impl<E: NetEnv> Partitions<E> {
         }
     }
 
-    /// Closes a damaged copy and frees its place. It stays offline for as long as that fails.
-    async fn remove(self: &Rc<Self>, id: TopicPartition) {
-        while let Some(taken) = self.take_out(id, || false).await
-            && let Err(error) = self.vacate(id, set_aside).await
-        {
-            taken.end(Place::Offline("its damaged copy cannot be removed".into()));
-            // After a failed sync, the next try would take the rename for durable.
-            if !is_short(&error) {
-                return;
-            }
-            self.cx.env().sleep_until(self.cx.env().now().after(RENEW_PAUSE)).await;
-            if self.cx.phase.stopping.value() > 0 {
-                return;
-            }
-        }
-        self.cx.stores.dirs.keeps_damaged.store(true, Ordering::Release);
-    }
-
     /// Frees the place of a partition that is taken out. While the files are there, no
     /// other directory may get a copy.
     async fn vacate(
@@ -796,8 +682,14 @@ impl<E: NetEnv> Partitions<E> {
         if is_spent {
             tracing::info!(%copy, "a copy is given up: the partition is in {dir} by now");
             let env = self.cx.env();
-            let freed = if returns { keep(env, &other).await } else { discard(env, &other).await };
-            self.cx.stores.dirs.keeps_damaged.store(true, Ordering::Release);
+            let freed = if returns {
+                set_aside(env, &other, None).await
+            } else {
+                discard(env, &other).await
+            };
+            if returns {
+                self.release_soon(id);
+            }
             let removed = match freed {
                 Ok(()) => remove_mark(env, &newer).await,
                 failed => failed,
@@ -807,8 +699,9 @@ impl<E: NetEnv> Partitions<E> {
             }
             return;
         }
-        let why =
-            format!("it is stored twice: remove {dir} or {copy}, whichever is older, and restart");
+        let why = format!(
+            "it is stored twice: move {dir} or {copy}, whichever is older, out of its log directory, and restart"
+        );
         tracing::error!(%id, why, "the partition is offline");
         self.places.borrow_mut().insert(id, Place::Offline(why.into()));
     }

@@ -21,6 +21,17 @@ message! {
         partition: i32,
         /// The first offset that is wanted.
         offset: i64,
+        /// Whether the replica only reads its batches, and tells which it has.
+        only_checks: bool [0.., tag 0],
+    }
+
+    /// Consecutive offsets.
+    #[non_exhaustive]
+    pub struct OffsetRange {
+        /// The first.
+        start: i64,
+        /// The one behind the last.
+        end: i64,
     }
 
     /// Checked batches, committed or not.
@@ -33,6 +44,14 @@ message! {
         cleaned: i64,
         /// One or more whole batches.
         batches: Cow<'a, [u8]>,
+        /// The first offset that a check has read; -1 without a check.
+        checked_from: i64 [0.., tag 0] = -1,
+        /// The offset behind the last one.
+        checked_to: i64 [0.., tag 1] = -1,
+        /// The end of the replica's log.
+        log_end: i64 [0.., tag 2] = -1,
+        /// The offsets that it lacks among those.
+        gaps: Array<'a, OffsetRange> [0.., tag 3],
     }
 
     /// Asks a broker for its troubles.

@@ -10,16 +10,22 @@
 //! If a replica leads without noticing its loss, its followers [report] it.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
 use std::rc::Rc;
 
 use coordinator::controller::Request;
 use engine::config::LogConfig;
 use engine::env::Queue;
-use engine::ids::{BrokerId, TopicPartition};
+use engine::ids::{BrokerId, Offset, TopicPartition};
 use engine::log::recovery::Salvage;
 use engine::log::{Log, OpenError, Recovered};
+use tiering::archive::Archive;
+use tiering::bucket::{Cause, Fault};
 
 use crate::broker::context::ShardContext;
+use crate::broker::holdings::Holdings;
 use crate::broker::inventory;
 use crate::env::NetEnv;
 
@@ -37,6 +43,33 @@ impl<E: NetEnv> From<(Log<E>, Recovered)> for Opened<E> {
     }
 }
 
+/// Why a copy has to be rebuilt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Defect {
+    /// Some of it cannot be read.
+    Damaged,
+    /// It lacks older records. It is opened again if the other replicas turn out to be no better.
+    Gap,
+    /// It lacks its newest records, or all, and ceases to count as complete at once.
+    Gone,
+    /// It serves in spite of a gap.
+    Salvaged,
+    /// It serves all but a damaged range, and another replica has just proved that it has the records below this offset.
+    Replaceable(Option<Offset>),
+}
+
+impl Defect {
+    pub fn of<E: NetEnv>(found: &Result<Opened<E>, OpenError>) -> Option<Defect> {
+        match found {
+            Ok(opened) => opened.needs_rebuild.then_some(Defect::Salvaged),
+            Err(OpenError::Device(_)) => None,
+            Err(OpenError::Damaged { .. } | OpenError::Gap { .. }) => Some(Defect::Damaged),
+            Err(OpenError::Incomplete { is_tail: false, .. }) => Some(Defect::Gap),
+            Err(OpenError::Incomplete { .. } | OpenError::Gone { .. }) => Some(Defect::Gone),
+        }
+    }
+}
+
 /// Whether no other replica is known to have all committed records.
 pub(super) fn is_last_resort<E: NetEnv>(cx: &ShardContext<E>, id: TopicPartition) -> bool {
     let image = cx.image();
@@ -44,15 +77,21 @@ pub(super) fn is_last_resort<E: NetEnv>(cx: &ShardContext<E>, id: TopicPartition
     known.is_some_and(|it| it.isr.iter().chain(&*it.elr).all(|one| *one == cx.options().me))
 }
 
+/// Whether an opening has failed because the bucket does not answer. It is tried again.
+pub(super) fn awaits_bucket(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Fault>())
+}
+
 /// Opens a partition's log. Gives up lost records where the table says so.
 pub(super) async fn open<E: NetEnv>(
     cx: &ShardContext<E>,
+    archive: &Archive,
     id: TopicPartition,
     config: Rc<LogConfig>,
 ) -> Result<Opened<E>, OpenError> {
     match cx.stores.open(cx.env(), id, config.clone()).await {
         Err(error @ (OpenError::Gone { .. } | OpenError::Incomplete { .. })) => {
-            Box::pin(on_loss(cx, id, config, error)).await
+            Box::pin(on_loss(cx, archive, id, config, error)).await
         }
         Ok((log, _)) if has_future_epoch(cx, &log) => {
             log.retire();
@@ -74,6 +113,7 @@ fn has_future_epoch<E: NetEnv>(cx: &ShardContext<E>, log: &Log<E>) -> bool {
 
 async fn on_loss<E: NetEnv>(
     cx: &ShardContext<E>,
+    archive: &Archive,
     id: TopicPartition,
     config: Rc<LogConfig>,
     error: OpenError,
@@ -103,6 +143,11 @@ async fn on_loss<E: NetEnv>(
             if is_last_resort(cx, id) && (may_lose_tail || !is_tail) => {}
         _ => return Err(error),
     }
+    let is_uploaded = match archive.has_stored(id, own_offsets(env, &dir).await?).await {
+        // Once the log is salvaged, nothing would send readers of its gaps to the bucket.
+        Err(fault) if fault.cause < Cause::Missing => return Err(io::Error::other(fault).into()),
+        found => found.is_ok(),
+    };
     let terms = Salvage { extent: expected.extent, may_lose_tail };
     let lost = Log::salvage(env, &dir, id, shared, terms).await?;
     for offsets in &lost {
@@ -115,14 +160,21 @@ async fn on_loss<E: NetEnv>(
     let head = lost.first().filter(|first| is_alone && first.start <= log.start()).map(|it| it.end);
     // The bucket serves all below the local start.
     let uploaded = cx.image().cluster().tiers().get(id).map(|tier| tier.frontier().min(log.end()));
-    let evicted =
-        uploaded.and_then(|end| Some(lost.iter().rfind(|it| it.start < end)?.end.min(end)));
+    let evicted = uploaded
+        .filter(|_| is_uploaded)
+        .and_then(|end| Some(lost.iter().rfind(|it| it.start < end)?.end.min(end)));
     if let Some(to) = head.max(evicted)
         && let Err(error) = log.delete_before(to, log.end()).await
     {
         tracing::warn!(%id, %error, "the log start was not moved");
     }
     Ok(Opened { log, recovered, needs_rebuild: !is_alone && expected.exists })
+}
+
+/// The offsets from the first segment in `dir` on.
+async fn own_offsets<E: NetEnv>(env: &E, dir: &Path) -> io::Result<Range<Offset>> {
+    let first = Holdings::of(env, dir).await?.segments().first().map(|it| it.start);
+    Ok(first.unwrap_or(Offset::MAX)..Offset::MAX)
 }
 
 /// Tells the controller of leaders that lack committed records, in their place. It elects another replica that is in

@@ -1,7 +1,7 @@
 //! Repairs the damaged ranges of a shard's logs from other replicas.
 //!
 //! A damaged replica keeps its role and all its other records, which may be the only intact copies. It is
-//! rebuilt as a whole only if no replica will ever supply the range.
+//! rebuilt as a whole only if no replica will ever supply the range, and one has proved that it has the rest.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -15,6 +15,8 @@ use engine::mutants::is_active;
 use futures_lite::future;
 use replication::Partition;
 
+use super::lost::Defect;
+use super::proof::Progress;
 use crate::broker::partitions::Partitions;
 use crate::env::NetEnv;
 use crate::transport::link::LinkError;
@@ -46,11 +48,12 @@ impl<E: NetEnv> Replicas for Others<'_, E> {
             return Err(Unserved::Unavailable);
         }
         let (topic_id, partition) = (self.id.topic, self.id.partition.0);
-        let request = ReadReplicaRequest { topic_id, partition, offset: from.to_wire() };
+        let request =
+            ReadReplicaRequest { topic_id, partition, offset: from.to_wire(), only_checks: false };
         let frame =
             peers.call(cx, to, &request, 0, ANSWER_MAX).await.map_err(|error| match error {
-                // An earlier release does not know the request.
-                LinkError::Closed => Unserved::Absent,
+                LinkError::Closed if is_active(HealingMutant::RebuildsUnproven) => Unserved::Absent,
+                // Silence says nothing about its records: a proxy closes the connections of a dead broker.
                 _ => Unserved::Unavailable,
             })?;
         let response: ReadReplicaResponse<'_> =
@@ -115,7 +118,7 @@ impl<E: NetEnv> Partitions<E> {
     /// Tries until the partition has no damage, or is closed.
     async fn repair(self: &Rc<Self>, id: TopicPartition) {
         let health = &self.cx.options().metrics.health;
-        let (mut pause, mut hopeless) = (PAUSES.0, 0);
+        let (mut pause, mut hopeless, mut progress) = (PAUSES.0, 0, Progress::default());
         while let Some(partition) =
             self.opened(id).filter(|it| it.is_damaged() && it.log().is_open())
         {
@@ -145,8 +148,11 @@ impl<E: NetEnv> Partitions<E> {
                         matches!(error, RepairError::Absent(_) | RepairError::Device(_));
                     hopeless =
                         if is_hopeless && !others.brokers.is_empty() { hopeless + 1 } else { 0 };
-                    if hopeless == HOPELESS_MAX {
-                        self.renew_soon(id);
+                    if hopeless >= HOPELESS_MAX
+                        && let Ok(proven) = self.prove(id, &mut progress).await
+                    {
+                        self.begin_renewal(id, Defect::Replaceable(proven));
+                        (hopeless, progress) = Default::default();
                     }
                 }
             }

@@ -1,14 +1,12 @@
 //! Copies of partitions that belong to no assignment of this broker (Kafka's *stray* logs).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coordinator::cluster::Partition;
 use engine::ids::{TopicId, TopicPartition};
 use futures_lite::future;
 
-use crate::broker::files::{damaged, remove_files};
+use crate::broker::files::Kept;
 use crate::broker::inventory;
 use crate::broker::log_dirs::{copies, partition_dir, stored};
 use crate::broker::shard::Shard;
@@ -21,42 +19,29 @@ use crate::env::NetEnv;
 pub async fn sweep<E: NetEnv>(shard: Shard<E>, every: Duration) {
     let _ = shard.metadata.image_offset.reach(1).await;
     let _ = shard.phase.prepared.reach(1).await;
-    let (mut has_strays, mut unknown) = (true, BTreeMap::new());
+    let (mut has_strays, mut may_keep, mut unknown) = (true, true, BTreeMap::new());
     while shard.phase.stopping.value() == 0 {
         has_strays = has_strays && finish_removals(&shard).await;
-        let keeps_damaged = &shard.stores.dirs.keeps_damaged;
-        if keeps_damaged.swap(false, Ordering::AcqRel) && remove_damaged(&shard).await {
-            keeps_damaged.store(true, Ordering::Release);
-        }
+        may_keep = may_keep && find_kept(&shard).await;
         unknown = remove_empty(&shard, &unknown).await;
         let stopping = async { _ = shard.phase.stopping.reach(1).await };
         future::or(stopping, shard.env().sleep_until(shard.env().now().after(every))).await;
     }
 }
 
-/// Removes the damaged copies whose replica has been rebuilt or taken away. Returns whether there may be any left.
-async fn remove_damaged<E: NetEnv>(shard: &Shard<E>) -> bool {
-    let (me, mut is_left) = (shard.options().me, false);
-    let is_needless =
-        |it: &Partition| it.isr.len() > 1 && it.isr.contains(&me) || !it.replicas.contains(&me);
+/// Hands the copies that an earlier run has set aside to their partitions. Returns whether it may have missed one.
+async fn find_kept<E: NetEnv>(shard: &Shard<E>) -> bool {
+    let (mut ids, mut is_unsure) = (BTreeSet::new(), false);
     for (dir, _) in shard.stores.usable() {
-        let found = copies(shard.env(), dir, |name| (damaged(name) == name).then_some(())).await;
-        is_left |= found.is_err();
-        for (id, ()) in found.into_iter().flatten() {
-            if !shard.image().partition(id.topic, id.partition).is_some_and(is_needless) {
-                is_left = true;
-                continue;
-            }
-            let dir = damaged(&partition_dir(dir, id));
-            let removed = remove_files(shard.env(), &dir).await;
-            is_left |= removed.is_err();
-            match removed {
-                Ok(()) => tracing::info!(dir = %dir.display(), "an old copy is removed"),
-                Err(error) => tracing::warn!(dir = %dir.display(), %error, "cannot remove a copy"),
-            }
-        }
+        let found = copies(shard.env(), dir, |name| Kept::parse(name.to_str()?)).await;
+        is_unsure |= found.is_err();
+        ids.extend(found.into_iter().flatten().map(|(id, _)| id));
     }
-    is_left
+    let release = async |shard: &Shard<E>, ids: Vec<TopicPartition>| {
+        ids.into_iter().map(|id| shard.partitions().release_soon(id)).collect()
+    };
+    shard.scatter(Vec::from_iter(ids), |id| *id, release).await;
+    is_unsure
 }
 
 /// Returns whether there may be any left.
@@ -78,7 +63,7 @@ async fn finish_removals<E: NetEnv>(shard: &Shard<E>) -> bool {
     }
     for dir in whole.values() {
         tracing::warn!(dir = %dir.display(),
-            "a copy is not assigned to this broker; remove it, unless the metadata is an old backup");
+            "a copy is not assigned to this broker, and stays: if the metadata is an old backup, it may be the only one");
     }
     // A listing that failed may have missed a whole copy.
     partial.retain(|id| !is_unsure && !whole.contains_key(id));
@@ -125,7 +110,7 @@ async fn remove_empty<E: NetEnv>(
             };
             if rounds > 1 && remove().await.is_err() && rounds == 3 {
                 tracing::warn!(dir = %dir.display(),
-                    "a directory belongs to no topic; remove it, unless the metadata is an old backup");
+                    "a directory belongs to no topic, and stays: if the metadata is an old backup, it may be the only copy");
             }
         }
     }

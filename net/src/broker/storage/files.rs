@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use engine::env::{Env, patiently};
+use engine::ids::{LeaderEpoch, Offset, PartitionIndex};
 
 /// The name of a partition's directory while its files are being removed.
 pub(crate) fn discarded(dir: &Path) -> PathBuf {
@@ -19,29 +20,50 @@ pub(crate) async fn discard<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
     remove_files(env, &discarded).await
 }
 
-/// The name of a damaged copy while its replica is rebuilt.
-pub(crate) fn damaged(dir: &Path) -> PathBuf {
-    dir.with_extension("damaged")
+/// A copy that was set aside while its replica is rebuilt. The name of its directory says all this, because a full
+/// volume takes no new file: `PARTITION.END-EPOCH.damaged`, or `PARTITION.damaged`. A further one of the same name has
+/// a number before its extension.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Kept {
+    pub partition: PartitionIndex,
+    /// `None`: its records were not compared with another replica's.
+    pub proven: Option<Proven>,
 }
 
-/// Frees the place of a damaged copy. The other replicas may yet fail, or be damaged elsewhere. So its files stay,
-/// unless the new copy needs their room, or an earlier copy is there that the rebuild has not made up for.
-pub(crate) async fn set_aside<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
-    if let Some(bytes) = size(env, dir).await? {
-        let space = env.space(dir).await?;
-        if space.usable_bytes < 2 * space.reserved_bytes() + bytes {
-            return discard(env, dir).await;
-        }
-    }
-    keep(env, dir).await
+/// The log of the replica that proved to be a substitute.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Proven {
+    pub end: Offset,
+    /// None of its records has a later leader epoch.
+    pub epoch: LeaderEpoch,
 }
 
-/// The same where the new copy is on another volume.
-pub(crate) async fn keep<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
-    match size(env, &damaged(dir)).await? {
-        Some(_) => discard(env, dir).await,
-        None => rename(env, dir, &damaged(dir)).await,
+impl Kept {
+    pub fn parse(name: &str) -> Option<Kept> {
+        let mut parts = name.strip_suffix(".damaged")?.split('.');
+        let partition = PartitionIndex(parts.next()?.parse().ok()?);
+        let proven = parts.next().and_then(|part| {
+            let (end, epoch) = part.split_once('-')?;
+            let end = Offset::from_wire(end.parse().ok()?)?;
+            Some(Proven { end, epoch: LeaderEpoch(epoch.parse().ok()?) })
+        });
+        Some(Kept { partition, proven })
     }
+}
+
+/// Frees the place of a copy, and keeps all its files. The other replicas may yet fail.
+pub(crate) async fn set_aside<E: Env>(
+    env: &E,
+    dir: &Path,
+    proven: Option<Proven>,
+) -> io::Result<()> {
+    let state = proven.map_or(String::new(), |it| format!("{}-{}.", it.end.value(), it.epoch.0));
+    let (mut kept, mut number) = (dir.with_extension(format!("{state}damaged")), 1);
+    while size(env, &kept).await?.is_some() {
+        number += 1;
+        kept = dir.with_extension(format!("{state}{number}.damaged"));
+    }
+    rename(env, dir, &kept).await
 }
 
 /// The bytes of a directory's files, if it is there.
@@ -81,6 +103,26 @@ mod tests {
     use engine::env::sim::{Cut, End, Side, Sim};
 
     use super::*;
+
+    #[test]
+    fn no_kept_copy_replaces_another() {
+        let sim = Sim::new(1);
+        let (node, dir) = (sim.node(), Path::new("/t/3"));
+        let env = node.env();
+        let noted = Some(Proven { end: Offset::new(120), epoch: LeaderEpoch(7) });
+        let names = node.run(async {
+            for proven in [None, None, noted, noted] {
+                env.create_dir(dir).await.unwrap();
+                set_aside(&env, dir, proven).await.unwrap();
+            }
+            Vec::from_iter(env.list(Path::new("/t")).await.unwrap().into_iter().map(|it| it.name))
+        });
+        let mut names = names.unwrap();
+        names.sort();
+        assert_eq!(names, ["3.120-7.2.damaged", "3.120-7.damaged", "3.2.damaged", "3.damaged"]);
+        let parsed = Vec::from_iter(names.iter().map(|name| Kept::parse(name).unwrap().proven));
+        assert_eq!(parsed, [noted, noted, None, None]);
+    }
 
     #[test]
     fn a_crash_leaves_a_copy_whole_or_not_at_all() {

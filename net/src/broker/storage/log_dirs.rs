@@ -146,20 +146,12 @@ pub struct LogDirs {
     missed: AtomicUsize,
     /// Shards that have looked at all of their partitions.
     looked: AtomicUsize,
-    /// Damaged copies may be waiting for their removal.
-    pub(crate) keeps_damaged: AtomicBool,
 }
 
 impl LogDirs {
     /// `all` lists every directory that the broker ever had.
     pub fn new(all: Vec<LogDir>) -> LogDirs {
-        LogDirs {
-            all,
-            lacks: false,
-            missed: AtomicUsize::new(0),
-            looked: AtomicUsize::new(0),
-            keeps_damaged: AtomicBool::new(true),
-        }
+        LogDirs { all, lacks: false, missed: AtomicUsize::new(0), looked: AtomicUsize::new(0) }
     }
 
     /// How the segments of the working directories are written, once a shard has started.
@@ -667,7 +659,7 @@ pub(crate) async fn copies<E: Env, T>(
         };
         found.extend(entries.iter().filter_map(|entry| {
             let path = Path::new(&entry.name);
-            let index = path.file_stem()?.to_str()?.parse().ok()?;
+            let index = entry.name.split('.').next()?.parse().ok()?;
             let id = TopicPartition { topic: id, partition: PartitionIndex(index) };
             Some((id, kind(path)?))
         }));

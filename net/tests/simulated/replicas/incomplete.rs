@@ -2,6 +2,7 @@
 
 use coordinator::controller::ElectionKind;
 use engine::batch::Batch;
+use engine::env::sim::{Fault, OpKind};
 
 use super::lost::{VICTIM, dir_of, end_all};
 use super::*;
@@ -134,6 +135,77 @@ fn the_rest_is_served_when_all_replicas_have_lost_their_oldest_segment() {
             world.sleep(10_000).await;
             assert_all_have(&world, id, &ALL[1..]).await;
         });
+    });
+}
+
+/// The offsets of the segments in a broker's directories of a partition, kept copies included.
+fn segments(world: &World, broker: BrokerId, is_kept: bool) -> Vec<u64> {
+    let files = world.machine(broker).disk().files().into_iter();
+    let files = files.filter(|path| path.contains(".damaged/") == is_kept);
+    files.filter_map(|path| path.strip_suffix(".log")?.rsplit('/').next()?.parse().ok()).collect()
+}
+
+#[test]
+fn no_replica_is_rebuilt_from_one_that_lacks_its_records() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let pair = &BROKERS[..2];
+        let (_, backups) = fill(&world, pair).await;
+        for (at, harm) in [Harm::OldestRemoved, Harm::MiddleRemoved].into_iter().enumerate() {
+            world.end(pair[at], End::Kill);
+            apply(&world, pair[at], harm, &backups[at]);
+        }
+        pair.iter().for_each(|broker| world.begin(*broker));
+        world.sleep(30_000).await;
+        let has = |at: usize, offset| segments(&world, pair[at], false).contains(&offset);
+        assert!(has(0, 2) && has(1, 0), "each has the only copy of one record");
+    });
+}
+
+#[test]
+fn no_replica_is_rebuilt_from_one_that_cannot_open_its_log() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let pair = &BROKERS[..2];
+        let (id, _) = fill(&world, pair).await;
+        let path = dir_of(&world, id).join(format!("{:020}.log", 0));
+        for (broker, pos) in pair.iter().zip([100, 200]) {
+            world.end(*broker, End::Kill);
+            let disk = world.machine(*broker).disk();
+            // Without checkpoints an opening scans all segments.
+            let hints = disk.files().into_iter().filter(|it| it.contains("checkpoint"));
+            hints.chain(["/data/journal".into()]).for_each(|it| _ = disk.orphan(it.as_ref()));
+            assert!(disk.rot(&path, 8 * pos));
+        }
+        pair.iter().for_each(|broker| world.begin(*broker));
+        world.sleep(30_000).await;
+        for broker in pair {
+            assert!(world.partition(*broker, id).is_none(), "{broker} has begun anew");
+            assert_eq!(segments(&world, *broker, false), ALL);
+        }
+    });
+}
+
+#[test]
+fn a_kept_copy_goes_only_as_the_rebuild_has_its_records_again() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let (id, backups) = fill(&world, &BROKERS).await;
+        let dir = dir_of(&world, id);
+        world.end(VICTIM, End::Kill);
+        apply(&world, VICTIM, Harm::MiddleRemoved, &backups[0]);
+        let disk = world.machine(VICTIM).disk();
+        let under = format!("{}/", dir.display());
+        disk.fail(Fault::enospc(OpKind::Create).under(&under));
+        disk.set_capacity(Some(disk.used() + 8_192));
+        world.begin(VICTIM);
+        world.sleep(20_000).await;
+        let all = [true, false].map(|is_kept| segments(&world, VICTIM, is_kept)).concat();
+        assert_eq!(all, [0, 1, 3, 4], "lack of space is no reason");
+        disk.heal();
+        disk.set_capacity(None);
+        assert_all_have(&world, id, &ALL).await;
+        world.until("the kept copy is gone", || segments(&world, VICTIM, true).is_empty()).await;
     });
 }
 

@@ -1,0 +1,172 @@
+//! Removes a copy that was set aside, segment by segment, as the rebuilt replica has its records again. So a rebuild
+//! needs room for about one more segment, and no record ever rests on another broker alone.
+
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use engine::env::Queue;
+use engine::ids::{Offset, TopicPartition};
+
+use super::Partitions;
+use super::proof::Unproven;
+use crate::broker::files::{Kept, Proven, remove_files};
+use crate::broker::holdings::Holdings;
+use crate::broker::log_dirs::topic_dir;
+use crate::env::NetEnv;
+
+/// The pause between two looks at the rebuild. It doubles up to the second while nothing is removed.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(4));
+
+struct KeptCopy {
+    dir: PathBuf,
+    proven: Option<Proven>,
+    holdings: Holdings,
+}
+
+/// The result of one look at a copy.
+enum Outcome {
+    Waits,
+    Removed,
+    /// The purge of a deleted topic takes it, or the metadata is older than the copy.
+    Unknown,
+    /// The replica lacks this offset, or has another record there.
+    Unmatched(Offset),
+}
+
+impl<E: NetEnv> Partitions<E> {
+    /// Looks after the partition's kept copies in the background, until they are gone.
+    pub(crate) fn release_soon(self: &Rc<Self>, id: TopicPartition) {
+        if self.releasing.borrow_mut().insert(id, true).is_some() {
+            return;
+        }
+        let partitions = self.clone();
+        self.cx.env().spawn(Queue::Background, async move {
+            Box::pin(partitions.release(id)).await;
+            partitions.releasing.borrow_mut().remove(&id);
+        });
+    }
+
+    async fn release(&self, id: TopicPartition) {
+        let (mut copies, mut pause) = (Vec::new(), PAUSES.0);
+        let has_news = || self.releasing.borrow().get(&id) == Some(&true);
+        while (has_news() || !copies.is_empty()) && !self.stops_within(pause).await {
+            pause = (2 * pause).min(PAUSES.1);
+            if self.releasing.borrow_mut().insert(id, false) == Some(true) {
+                match self.kept_copies(id).await {
+                    Ok(found) => copies = found,
+                    Err(_) => _ = self.releasing.borrow_mut().insert(id, true),
+                }
+            }
+            for mut copy in std::mem::take(&mut copies) {
+                let (dir, before) =
+                    (copy.dir.display().to_string(), copy.holdings.segments().len());
+                let stays = match self.release_copy(id, &mut copy).await {
+                    Ok(Outcome::Waits) => true,
+                    Ok(Outcome::Unknown) => false,
+                    Ok(Outcome::Removed) => {
+                        tracing::info!(dir, "an old copy is removed");
+                        false
+                    }
+                    Ok(Outcome::Unmatched(offset)) => {
+                        tracing::warn!(dir, %offset, "an old copy stays: it has records that the partition has lost");
+                        false
+                    }
+                    Err(error) if super::is_short(&error) => true,
+                    Err(error) => {
+                        tracing::warn!(dir, %error, "cannot remove a copy");
+                        false
+                    }
+                };
+                if copy.holdings.segments().len() < before {
+                    pause = PAUSES.0;
+                }
+                copies.extend(stays.then_some(copy));
+            }
+        }
+    }
+
+    async fn kept_copies(&self, id: TopicPartition) -> io::Result<Vec<KeptCopy>> {
+        let (env, mut found) = (self.cx.env(), Vec::new());
+        for topic in
+            Vec::from_iter(self.cx.stores.usable().map(|(data, _)| topic_dir(data, id.topic)))
+        {
+            let entries = match env.list(&topic).await {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                entries => entries?,
+            };
+            for entry in entries {
+                if let Some(kept) =
+                    Kept::parse(&entry.name).filter(|it| it.partition == id.partition)
+                {
+                    let dir = topic.join(&entry.name);
+                    let holdings = Holdings::of(env, &dir).await?;
+                    found.push(KeptCopy { dir, proven: kept.proven, holdings });
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    async fn release_copy(&self, id: TopicPartition, copy: &mut KeptCopy) -> io::Result<Outcome> {
+        let (env, me, image) = (self.cx.env(), self.cx.options().me, self.cx.image());
+        let Some(known) = image.partition(id.topic, id.partition) else {
+            return Ok(Outcome::Unknown);
+        };
+        let is_in_sync = known.isr.len() > 1 && known.isr.contains(&me);
+        let is_replica = known.replicas.contains(&me);
+        drop(image);
+        for segment in copy.holdings.segments().into_iter().filter(|_| is_replica) {
+            let mut offsets =
+                segment.start..copy.proven.map_or(segment.end, |it| it.end.min(segment.end));
+            // Only the leader knows which of the newest records were committed.
+            if copy.proven.is_none_or(|it| it.end < segment.end) {
+                if !is_in_sync {
+                    return Ok(Outcome::Waits);
+                }
+                offsets = copy.holdings.within(env, offsets).await?.unwrap_or_default();
+            }
+            match self.has_again(id, copy, offsets).await {
+                Ok(()) => copy.holdings.remove_oldest(env).await?,
+                Err(Unproven::Lacks(offset)) => return Ok(Outcome::Unmatched(offset)),
+                Err(Unproven::Unchecked(_)) => return Ok(Outcome::Waits),
+            }
+        }
+        if is_replica && !is_in_sync {
+            return Ok(Outcome::Waits);
+        }
+        remove_files(env, &copy.dir).await.map(|()| Outcome::Removed)
+    }
+
+    /// Checks that the open replica has the records of a copy at these offsets, durably.
+    async fn has_again(
+        &self,
+        id: TopicPartition,
+        copy: &mut KeptCopy,
+        mut offsets: Range<Offset>,
+    ) -> Result<(), Unproven> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let not_yet = || Unproven::Unchecked(String::new());
+        let partition = self.opened(id).filter(|_| !self.is_damaged(id)).ok_or_else(not_yet)?;
+        if let Some(Proven { epoch, .. }) = copy.proven {
+            let last = Offset::new(offsets.end.value() - 1);
+            // A follower may yet truncate what is not committed.
+            if partition.high_watermark() <= last {
+                return Err(not_yet());
+            }
+            // An election has given the offset to another record.
+            if last >= partition.log_start()
+                && partition.epoch_at(last).is_some_and(|it| it > epoch)
+            {
+                return Err(Unproven::Lacks(last));
+            }
+        }
+        partition.log().flush().await.map_err(|_| not_yet())?;
+        let check = async |from| self.check(id, from).await.map_err(|code| format!("{code:?}"));
+        self.compare(id, &mut copy.holdings, &mut offsets, check).await.map(drop)
+    }
+}
