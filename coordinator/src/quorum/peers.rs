@@ -318,12 +318,11 @@ impl<E: Env> Peers<E> {
         })
     }
 
-    /// Whether a greeting would take the place of the run that this node knows for a member.
-    pub fn would_displace(&self, from: (BrokerId, Directory), run: u64, words: &[u64]) -> bool {
+    /// Whether a greeting comes from a member's directory, and from another run than this node knows.
+    pub fn is_unknown_run(&self, from: (BrokerId, Directory), run: u64, words: &[u64]) -> bool {
         let (id, directory) = from;
         let known = self.0.facts.peer(id, directory);
         self.directory(id) == Some(directory)
-            && self.is_newest(from, run, words)
             && known.is_none_or(|known| known.run != run || words.last() != Some(&known.word))
             && armed(self.0.options.mutant) != Some(Mutant::BelieveTwins)
     }

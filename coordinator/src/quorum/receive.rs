@@ -97,7 +97,7 @@ impl<E: Env, S: Memory> Receiving<E, S> {
         match ask.body {
             AskBodyV1::Greeting { run, words, endpoint } => {
                 let (id, directory) = (from, Directory(ask.from_directory));
-                if self.peers.would_displace((id, directory), run, &words) {
+                if self.peers.is_unknown_run((id, directory), run, &words) {
                     let word = words.last().copied().unwrap_or(0);
                     self.call_back(Claim { id, directory, word }, &endpoint).await?;
                 }

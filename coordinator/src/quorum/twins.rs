@@ -1,6 +1,6 @@
 //! Tells a member from its twin: a copy of its directory that runs on another machine.
 //!
-//! Before a node believes a new run of a member, it calls the member back at the addresses that it
+//! Before a node believes another run of a member, or calls it an older copy, it calls the member back at the addresses that it
 //! knows, and asks which run listens there. Another run with the same directory exposes the twin. Only
 //! if the member is at none of them may it have moved to the address in its greeting.
 
@@ -45,7 +45,7 @@ impl<E: Env, S: Memory> Receiving<E, S> {
             return Ok(());
         }
         let answers = side_by_side(known.iter().map(|address| self.identify(claim, address)));
-        let listener = match first_decisive(answers).await {
+        let listener = match best_of(answers).await {
             Listener::Absent if is_new => self.identify(claim, announced).await,
             listener => listener,
         };
@@ -75,13 +75,14 @@ impl<E: Env, S: Memory> Receiving<E, S> {
     }
 }
 
-async fn first_decisive(mut answers: impl Stream<Item = Listener> + Unpin) -> Listener {
+/// The claimant counts wherever it is found: a twin may have taken an address that the member has left.
+async fn best_of(mut answers: impl Stream<Item = Listener> + Unpin) -> Listener {
     let mut so_far = Listener::Absent;
     while let Some(answer) = answers.next().await {
-        match answer {
-            Listener::Absent => {}
-            Listener::Unclear => so_far = Listener::Unclear,
-            decisive => return decisive,
+        match (answer, &so_far) {
+            (Listener::Claimant, _) => return Listener::Claimant,
+            (Listener::Absent, _) | (_, Listener::Twin(_)) => {}
+            (answer, _) => so_far = answer,
         }
     }
     so_far

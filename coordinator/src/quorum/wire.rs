@@ -233,8 +233,8 @@ pub enum Refusal {
     Unmet,
     /// The peer has found another process with the sender's directory at the member's address.
     #[error(
-        "a controller with this directory runs at {0}, so this one is a copy. To run a copy of a \
-         cluster, name only the copies in controller.quorum.voters"
+        "it knows another controller with this directory, which runs at {0}. One of the two is a \
+         copy: controller.quorum.voters must name no address of the other cluster"
     )]
     Twin(String),
 }

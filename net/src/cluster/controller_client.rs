@@ -2,6 +2,7 @@
 //! committed metadata.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +52,8 @@ pub struct Controllers<E: NetEnv> {
     /// Ids and addresses: first the configured controllers, then those that they name. The list
     /// only grows. A controller that has moved is found at its new address.
     voters: RefCell<Vec<(BrokerId, String)>>,
+    /// Indexes of those that were not reached since the voters were last asked for. They may have moved.
+    unreached: RefCell<BTreeSet<usize>>,
     /// Index of the one that led last, or that is tried next.
     leader: Cell<usize>,
     /// Connections with the index of their voter and the time of their last use, the oldest first.
@@ -94,6 +97,7 @@ impl<E: NetEnv> Controllers<E> {
             connector,
             me,
             voters,
+            unreached: RefCell::default(),
             leader: Cell::new(0),
             idle: RefCell::default(),
             committed: Watch::new(0),
@@ -211,6 +215,7 @@ impl<E: NetEnv> Controllers<E> {
             Ok(link) => link,
             Err(error) => {
                 tracing::debug!(coordinator = self.address(at), %error, "not reached");
+                self.unreached.borrow_mut().insert(at);
                 self.try_next(at).await;
                 return Ok(None);
             }
@@ -229,7 +234,9 @@ impl<E: NetEnv> Controllers<E> {
             let at = Offset::from_wire(response.at).unwrap_or(Offset::ZERO);
             Reply::decode(&response.answer).map(|reply| Answer { reply, at })
         });
-        if found.is_none() && leader.0 >= 0 && self.position(leader).is_none() {
+        let is_elsewhere =
+            || self.position(leader).is_none_or(|it| self.unreached.borrow_mut().remove(&it));
+        if found.is_none() && leader.0 >= 0 && is_elsewhere() {
             // If the controller stops responding, it or another is tried later.
             if self.learn(&mut link).await.is_err() {
                 self.try_next(at).await;
