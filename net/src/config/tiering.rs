@@ -38,9 +38,10 @@ pub fn in_force(settings: &[Shown], dynamic: &Dynamic) -> Settings {
     (all.upload_rate, all.download_rate) = (number(&COPY_RATE), number(&FETCH_RATE));
     (all.readers, all.writers) = (number(&READERS) as usize, number(&COPIERS) as usize);
     (all.lookup_timeout, all.fetch_wait) = (millis(&LOOKUP_TIMEOUT), millis(&FETCH_WAIT));
-    // A file that forbids writes cannot be overruled.
+    // Any level that forbids writes counts, so that a broker's own value cannot overrule a copied cluster's.
+    let levels = [&dynamic.own, &dynamic.all].map(|level| level.get(READ_ONLY.name));
     all.is_read_only = READ_ONLY.flag_in(settings)
-        || dynamic.text(READ_ONLY.name).is_some_and(|text| flag(text.trim()) == Ok(true));
+        || levels.into_iter().flatten().any(|text| flag(text.trim()) == Ok(true));
     all
 }
 
@@ -278,4 +279,18 @@ fn a_bucket_needs_its_endpoint_and_keys_and_never_shows_them() {
         assert!(resolve(&format!("{keys}{wrong}")).is_err(), "{wrong}");
     }
     assert!(resolve(&format!("{keys}https://s3.example\n{}=a/../b", PREFIX.name)).is_err());
+}
+
+#[test]
+fn no_level_overrules_a_read_only_bucket() {
+    let settings = super::resolve(super::Inputs::default()).unwrap().described();
+    let level = |text: Option<&str>| {
+        text.map(|it| (READ_ONLY.name.into(), it.into())).into_iter().collect()
+    };
+    let is_read_only = |own, all| {
+        let dynamic = Dynamic { own: level(own), all: level(all), ..Dynamic::default() };
+        in_force(&settings, &dynamic).is_read_only
+    };
+    assert!(is_read_only(Some("false"), Some("true")) && is_read_only(Some("true"), Some("false")));
+    assert!(!is_read_only(None, Some("false")));
 }

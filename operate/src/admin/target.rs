@@ -7,9 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::ids::BrokerId;
 use net::client::{Client, ClientError};
 use net::config::properties;
 use net::process::Node;
+use net::wire::metadata::MetadataRequest;
 use security::{Connector, java_options};
 
 use super::{Error, Result};
@@ -65,9 +67,12 @@ impl Target {
         let peers = config.cluster.as_ref().map(|cluster| &cluster.peer_listener);
         let mut target =
             config.admin.client.as_deref().map_or(Ok(Target::plain("")), Target::of_file)?;
-        if !target.bootstrap.is_empty() {
-            return Ok(target);
+        // A copy of a cluster may have inherited a file that names the original.
+        if let Some(own) = target.bootstrap.iter().find(|address| target.leads_home(node, address))
+        {
+            return Ok(Target { bootstrap: vec![own.clone()], ..target });
         }
+        let is_named = !target.bootstrap.is_empty();
         let is_own = config.admin.client.is_none() && peers.is_some();
         if is_own {
             target.connector = node.security.to_brokers().clone();
@@ -81,6 +86,11 @@ impl Target {
         };
         let listeners = config.listeners.iter().zip(0..).filter(|it| fits(&it.0.name));
         let Some((_, at)) = listeners.min_by_key(|it| (Some(&it.0.name) == peers) != is_own) else {
+            if is_named {
+                let why =
+                    "bootstrap.servers of admin.client.config leads to no broker of this cluster";
+                return Err(Error::Invalid(why.into()));
+            }
             return Err(Error::Invalid(
                 "this node has no listener that its own tools can use: set admin.client.config to \
                  a client's properties file with bootstrap.servers and a login"
@@ -88,6 +98,23 @@ impl Target {
             ));
         };
         Ok(Target { bootstrap: Target::of_listener(node, at).bootstrap, ..target })
+    }
+
+    /// Whether the broker at an address lists one that runs in the node's cluster. A copy has the same cluster id.
+    fn leads_home(&self, node: &Node, address: &str) -> bool {
+        let ask = || {
+            let mut client = self.connect(address).ok()?;
+            let version = client.versions().highest::<MetadataRequest<'_>>().ok()?;
+            let request = MetadataRequest { topics: Some(Vec::new().into()), ..Default::default() };
+            let (response, image) = (client.call_in(&request, version).ok()?, node.metrics.image());
+            let is_own = response.brokers.iter().any(|listed| {
+                let known = image.broker(BrokerId(listed.node_id)).filter(|it| !it.fenced);
+                let mut endpoints = known.iter().flat_map(|it| &it.endpoints);
+                endpoints.any(|it| it.host == listed.host && i32::from(it.port) == listed.port)
+            });
+            Some(is_own)
+        };
+        ask().unwrap_or(false)
     }
 
     /// The addresses of the node's own listener at this place of `listeners`, without TLS or login.
