@@ -14,10 +14,6 @@ use crate::bucket::Fault;
 use crate::manifest::Object;
 use crate::remote::{Access, damaged};
 
-/// The start of a batch up to its magic byte.
-const HEAD_BYTES: u64 = 17;
-const MAGIC: u8 = 2;
-
 impl Archive {
     pub(super) async fn evict(self: Rc<Self>, job: Rc<Job>) {
         let _turn = self.evictions.take().await;
@@ -100,23 +96,18 @@ impl Archive {
         while unseen.start < to
             && let Some(object) = objects.next().await?.filter(|it| it.base < to.value())
         {
-            let name = format!("{}#head", object.key);
+            let name = format!("{}#end", object.key);
             let need = Need::Below(id, object.end());
-            self.verified(&name, async || self.read_head(object).await, need).await?;
+            self.verified(&name, async || self.read_end(object).await, need).await?;
             unseen.start = object.end();
         }
         Ok(())
     }
 
-    async fn read_head(&self, object: &Object) -> Result<(), Fault> {
-        let head = self.remote.get(&object.key, Some(0..HEAD_BYTES), &self.clock()).await?;
-        let is_its = head.len() as u64 == HEAD_BYTES
-            && head.starts_with(&object.base.to_be_bytes())
-            && head.ends_with(&[MAGIC]);
-        if is_its {
-            Ok(())
-        } else {
-            Err(damaged(&object.key, "it does not begin with its first batch"))
-        }
+    /// Reads an object's last byte, which a short or missing one lacks. The manifest's checksum has shown whose bucket it is.
+    async fn read_end(&self, object: &Object) -> Result<(), Fault> {
+        let len: u64 = object.blocks.iter().map(|block| u64::from(block.bytes)).sum();
+        let last = self.remote.get(&object.key, Some(len - 1..len), &self.clock()).await?;
+        if last.len() == 1 { Ok(()) } else { Err(damaged(&object.key, "it has another length")) }
     }
 }
