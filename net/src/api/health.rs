@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use coordinator::cluster::acl::{Operation, Resource};
 use engine::ids::{Offset, PartitionIndex, TopicPartition};
-use engine::log::repair::Unserved;
+use engine::log::repair::{ReplicaCopy, Unserved};
 
 use super::context::RequestContext;
 use super::releases;
@@ -115,9 +115,13 @@ pub async fn read_replica<E: NetEnv>(
         if request.only_checks {
             return Ok(shard.partitions().check(id, from).await?.to_response());
         }
-        let partition = shard.opened(id).filter(|it| it.log().is_open());
-        let copy =
-            partition.ok_or(ErrorCode::ReplicaNotAvailable)?.log().copy_for_repair(from).await;
+        let copy = match shard.opened(id).filter(|it| it.log().is_open()) {
+            Some(partition) => partition.log().copy_for_repair(from).await,
+            None => {
+                let batches = shard.partitions().copy_from_files(id, from).await;
+                Ok(ReplicaCopy::new(batches.ok_or(ErrorCode::ReplicaNotAvailable)?, Offset::ZERO))
+            }
+        };
         let copy = copy.map_err(|why| match why {
             Unserved::Absent => ErrorCode::OffsetOutOfRange,
             _ => ErrorCode::KafkaStorageError,

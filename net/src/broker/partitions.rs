@@ -428,7 +428,13 @@ impl<E: NetEnv> Partitions<E> {
                 // The partition missed the images that arrived meanwhile.
                 self.apply_role(id, &partition).await;
             }
-            Err(why) => opening.end(Place::Offline(why)),
+            Err(why) => {
+                if defect.is_some() {
+                    let finding = format!("it is offline, because {why}");
+                    self.cx.options().metrics.health.damaged().insert(id, finding);
+                }
+                opening.end(Place::Offline(why));
+            }
         }
         if let Some(defect) = defect {
             self.begin_renewal(id, defect);
@@ -599,6 +605,7 @@ impl<E: NetEnv> Partitions<E> {
         self.deleted.borrow_mut().remove(&id);
         self.moves.cancel(id);
         let _taken = self.take_out(id, || false).await;
+        self.cx.options().metrics.health.damaged().remove(&id);
         if self.cx.stores.place(id).is_some() {
             let (dir, _) = self.cx.stores.of(id);
             if let Err(error) = remove_files(self.cx.env(), &dir).await {

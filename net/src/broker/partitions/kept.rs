@@ -7,11 +7,12 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use engine::checkpoint::Checkpoint;
 use engine::env::Queue;
 use engine::ids::{Offset, TopicPartition};
 
 use super::Partitions;
-use super::proof::Unproven;
+use super::proof::{Progress, Unproven};
 use crate::broker::files::{Kept, Proven, remove_files};
 use crate::broker::holdings::Holdings;
 use crate::broker::log_dirs::topic_dir;
@@ -24,6 +25,11 @@ struct KeptCopy {
     dir: PathBuf,
     proven: Option<Proven>,
     holdings: Holdings,
+    /// Its checkpoint knows the records below this offset to be committed …
+    committed: Offset,
+    /// … and has these leader epochs, with their first offsets.
+    epochs: Vec<(i32, u64)>,
+    progress: Progress,
 }
 
 /// The result of one look at a copy.
@@ -103,7 +109,15 @@ impl<E: NetEnv> Partitions<E> {
                 {
                     let dir = topic.join(&entry.name);
                     let holdings = Holdings::of(env, &dir).await?;
-                    found.push(KeptCopy { dir, proven: kept.proven, holdings });
+                    let checkpoint = match Checkpoint::read(env, &dir, id).await {
+                        Err(error) if super::is_short(&error) => return Err(error),
+                        slots => slots.ok().and_then(|it| it.newest),
+                    };
+                    let (committed, epochs) = checkpoint
+                        .map(|it| (Offset::new(it.committed), it.epochs))
+                        .unwrap_or_default();
+                    let (proven, progress) = (kept.proven, Progress::default());
+                    found.push(KeptCopy { dir, proven, holdings, committed, epochs, progress });
                 }
             }
         }
@@ -118,6 +132,9 @@ impl<E: NetEnv> Partitions<E> {
         let is_in_sync = known.isr.len() > 1 && known.isr.contains(&me);
         let is_replica = known.replicas.contains(&me);
         drop(image);
+        if !is_replica && self.prove_for(id, Some(&copy.dir), &mut copy.progress).await.is_err() {
+            return Ok(Outcome::Waits);
+        }
         for segment in copy.holdings.segments().into_iter().filter(|_| is_replica) {
             let mut offsets =
                 segment.start..copy.proven.map_or(segment.end, |it| it.end.min(segment.end));
@@ -128,7 +145,15 @@ impl<E: NetEnv> Partitions<E> {
                 }
                 offsets = copy.holdings.within(env, offsets).await?.unwrap_or_default();
             }
-            match self.has_again(id, copy, offsets).await {
+            let mut committed = segment.start..segment.end.min(copy.committed);
+            if let Err(Unproven::Lacks(_)) = self.has_same(id, copy, &committed, is_in_sync) {
+                committed = copy.holdings.within(env, committed).await?.unwrap_or_default();
+            }
+            let has_all = async {
+                self.has_same(id, copy, &committed, is_in_sync)?;
+                self.has_again(id, copy, offsets).await
+            };
+            match has_all.await {
                 Ok(()) => copy.holdings.remove_oldest(env).await?,
                 Err(Unproven::Lacks(offset)) => return Ok(Outcome::Unmatched(offset)),
                 Err(Unproven::Unchecked(_)) => return Ok(Outcome::Waits),
@@ -138,6 +163,29 @@ impl<E: NetEnv> Partitions<E> {
             return Ok(Outcome::Waits);
         }
         remove_files(env, &copy.dir).await.map(|()| Outcome::Removed)
+    }
+
+    /// Checks that no unclean election has dropped the last of a copy's `committed` records.
+    fn has_same(
+        &self,
+        id: TopicPartition,
+        copy: &KeptCopy,
+        committed: &Range<Offset>,
+        is_in_sync: bool,
+    ) -> Result<(), Unproven> {
+        if committed.is_empty() {
+            return Ok(());
+        }
+        let last = Offset::new(committed.end.value() - 1);
+        let partition = self.opened(id).ok_or_else(not_yet)?;
+        let own = copy.epochs.iter().rfind(|(_, start)| *start <= last.value());
+        let epochs = own.zip(partition.epoch_at(last));
+        match last < partition.log().end() {
+            _ if last < partition.log_start() => Ok(()),
+            false if !is_in_sync => Err(not_yet()),
+            true if epochs.is_none_or(|((own, _), now)| *own == now.0) => Ok(()),
+            _ => Err(Unproven::Lacks(last)),
+        }
     }
 
     /// Checks that the open replica has the records of a copy at these offsets, durably.
@@ -150,7 +198,6 @@ impl<E: NetEnv> Partitions<E> {
         if offsets.is_empty() {
             return Ok(());
         }
-        let not_yet = || Unproven::Unchecked(String::new());
         let partition = self.opened(id).filter(|_| !self.is_damaged(id)).ok_or_else(not_yet)?;
         if let Some(Proven { epoch, .. }) = copy.proven {
             let last = Offset::new(offsets.end.value() - 1);
@@ -169,4 +216,8 @@ impl<E: NetEnv> Partitions<E> {
         let check = async |from| self.check(id, from).await.map_err(|code| format!("{code:?}"));
         self.compare(id, &mut copy.holdings, &mut offsets, check).await.map(drop)
     }
+}
+
+fn not_yet() -> Unproven {
+    Unproven::Unchecked(String::new())
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
 
 use coordinator::controller::HealingMutant;
@@ -165,16 +166,27 @@ impl<E: NetEnv> Partitions<E> {
         id: TopicPartition,
         progress: &mut Progress,
     ) -> Result<Option<Offset>, String> {
-        let (cx, stores) = (&self.cx, &self.cx.stores);
+        let stores = &self.cx.stores;
+        // The files in a failed directory stay where they are.
+        let dir = stores.place(id).filter(|at| !stores.has_failed(*at)).map(|_| stores.of(id).0);
+        self.prove_for(id, dir.as_deref(), progress).await
+    }
+
+    /// The same for the copy in `dir`. Without one, the other replica only has to be open.
+    pub(super) async fn prove_for(
+        &self,
+        id: TopicPartition,
+        dir: Option<&Path>,
+        progress: &mut Progress,
+    ) -> Result<Option<Offset>, String> {
         if is_active(HealingMutant::RebuildsUnproven) {
             return Ok(None);
         }
-        let mut holdings = match stores.place(id).filter(|at| !stores.has_failed(*at)) {
-            // Its files stay where they are.
+        let mut holdings = match dir {
             None => None,
             Some(_) if progress.holdings.is_some() => progress.holdings.take(),
-            Some(_) => {
-                let listed = Holdings::of(cx.env(), &stores.of(id).0).await;
+            Some(dir) => {
+                let listed = Holdings::of(self.cx.env(), dir).await;
                 Some(listed.map_err(|error| format!("its files cannot be listed: {error}"))?)
             }
         };

@@ -17,6 +17,7 @@ use replication::Partition;
 
 use super::lost::Defect;
 use super::proof::Progress;
+use crate::broker::holdings::Holdings;
 use crate::broker::partitions::Partitions;
 use crate::env::NetEnv;
 use crate::transport::link::LinkError;
@@ -86,6 +87,23 @@ pub fn begin<E: NetEnv>(partitions: &Rc<Partitions<E>>) {
 }
 
 impl<E: NetEnv> Partitions<E> {
+    /// Batches for another replica's repair, from the files of a copy that waits for its rebuild. That rebuild may wait
+    /// for this very repair.
+    pub(crate) async fn copy_from_files(
+        &self,
+        id: TopicPartition,
+        from: Offset,
+    ) -> Option<Vec<u8>> {
+        let (env, stores) = (self.cx.env(), &self.cx.stores);
+        // Only an open log knows how far it is compacted.
+        let compacts = self.cx.log_config(self.cx.image().topic_by_id(id.topic)?).compacts;
+        stores
+            .place(id)
+            .filter(|at| self.is_damaged(id) && !compacts && !stores.has_failed(*at))?;
+        let holdings = Holdings::of(env, &stores.of(id).0).await.ok()?;
+        holdings.batches_from(env, from).await.ok().filter(|bytes| !bytes.is_empty())
+    }
+
     /// Waits until a partition has no known damage. Returns false if it was closed before.
     pub(crate) async fn repaired(&self, partition: &Partition<E>) -> bool {
         while !self.stops_within(PAUSES.0).await && partition.log().is_open() {

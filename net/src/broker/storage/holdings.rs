@@ -11,6 +11,8 @@ use engine::segment::{log_path, parse_log_name};
 
 /// The bytes of one read, unless a batch is longer.
 const WINDOW_BYTES: usize = 1 << 20;
+/// The bytes that a repair gets at once, unless one batch is longer.
+const COPY_BYTES: usize = 1 << 20;
 
 /// The segments in a directory.
 pub(crate) struct Holdings {
@@ -64,6 +66,26 @@ impl Holdings {
         Ok(None)
     }
 
+    /// Consecutive intact batches from the one that begins at `from`. No checksum covers an offset, so the batch before
+    /// them must end there.
+    pub async fn batches_from<E: Env>(&self, env: &E, from: Offset) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        let Some(segment) = self.segments().into_iter().find(|it| it.contains(&from)) else {
+            return Ok(bytes);
+        };
+        let mut end = segment.start;
+        let take = |batch: &Batch<'_>| {
+            let follows = std::mem::replace(&mut end, batch.next_offset()) == batch.base_offset();
+            let is_taken = follows && (batch.base_offset() == from || !bytes.is_empty());
+            if is_taken {
+                bytes.extend_from_slice(batch.bytes());
+            }
+            if is_taken { bytes.len() < COPY_BYTES } else { bytes.is_empty() && end <= from }
+        };
+        walk(env, &self.dir, &segment, take).await?;
+        Ok(bytes)
+    }
+
     /// Removes the file of the oldest segment.
     pub async fn remove_oldest<E: Env>(&mut self, env: &E) -> io::Result<()> {
         if let Some(base) = self.bases.first() {
@@ -80,10 +102,32 @@ async fn intact<E: Env>(
     dir: &Path,
     segment: &Range<Offset>,
 ) -> io::Result<Vec<Range<Offset>>> {
+    let mut found: Vec<Range<Offset>> = Vec::new();
+    let note = |batch: &Batch<'_>| {
+        match found.last_mut() {
+            _ if batch.record_count() == 0 => {}
+            // No checksum covers an offset.
+            Some(last) if last.end > batch.base_offset() => {}
+            Some(last) if last.end == batch.base_offset() => last.end = batch.next_offset(),
+            _ => found.push(batch.base_offset()..batch.next_offset()),
+        }
+        true
+    };
+    walk(env, dir, segment, note).await?;
+    Ok(found)
+}
+
+/// Shows each intact batch of a segment to `visit`, until that returns false.
+async fn walk<E: Env>(
+    env: &E,
+    dir: &Path,
+    segment: &Range<Offset>,
+    mut visit: impl FnMut(&Batch<'_>) -> bool,
+) -> io::Result<()> {
     let path = log_path(dir, segment.start);
     let file = patiently(env, || env.open_file(&path, Open::Read)).await?;
     let (len, mut pos) = (file.size().await?, 0);
-    let (mut found, mut wanted): (Vec<Range<Offset>>, usize) = (Vec::new(), WINDOW_BYTES);
+    let mut wanted = WINDOW_BYTES;
     while pos + HEADER_BYTES as u64 <= len {
         let window = read_readable(&file, pos, wanted.min((len - pos) as usize)).await?;
         if window.len() < HEADER_BYTES {
@@ -107,19 +151,15 @@ async fn intact<E: Env>(
                 at += 1;
                 continue;
             };
-            match found.last_mut() {
-                _ if batch.record_count() == 0 => {}
-                // No checksum covers an offset.
-                Some(last) if last.end > batch.base_offset() => {}
-                Some(last) if last.end == batch.base_offset() => last.end = batch.next_offset(),
-                _ => found.push(batch.base_offset()..batch.next_offset()),
+            if !visit(&batch) {
+                return Ok(());
             }
             at += batch.size();
         }
         pos += at as u64;
         env.turn().await;
     }
-    Ok(found)
+    Ok(())
 }
 
 /// Reads a range, with zeros for the blocks that the device cannot read.

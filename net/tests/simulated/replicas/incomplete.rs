@@ -187,6 +187,28 @@ fn no_replica_is_rebuilt_from_one_that_cannot_open_its_log() {
 }
 
 #[test]
+fn a_copy_that_waits_for_its_rebuild_repairs_its_substitute() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let pair = &BROKERS[..2];
+        let (id, backups) = fill(&world, pair).await;
+        let path = dir_of(&world, id).join(format!("{:020}.log", 1));
+        for broker in pair {
+            world.partition(*broker, id).expect("it is open").close().await.expect("it is healthy");
+            world.end(*broker, End::Kill);
+        }
+        apply(&world, VICTIM, Harm::MiddleRemoved, &backups[0]);
+        let disk = world.machine(pair[1]).disk();
+        assert!(disk.orphan("/data/journal".as_ref()) && disk.rot(&path, 8 * 100));
+        pair.iter().for_each(|broker| world.begin(*broker));
+        world.sleep(30_000).await;
+        for broker in pair {
+            assert_eq!(offsets(&world, *broker, id).await, ALL);
+        }
+    });
+}
+
+#[test]
 fn a_kept_copy_goes_only_as_the_rebuild_has_its_records_again() {
     let world = World::new(1, |_| ());
     world.sim.run_until(async {
@@ -206,6 +228,41 @@ fn a_kept_copy_goes_only_as_the_rebuild_has_its_records_again() {
         disk.set_capacity(None);
         assert_all_have(&world, id, &ALL).await;
         world.until("the kept copy is gone", || segments(&world, VICTIM, true).is_empty()).await;
+    });
+}
+
+#[test]
+fn a_kept_copy_stays_if_an_unclean_election_has_dropped_its_records() {
+    let world = World::new(1, |_| ());
+    world.sim.run_until(async {
+        let id = world.create(1).await[0];
+        set_of_topic(&world, "segment.ms", "100");
+        set_of_topic(&world, "min.insync.replicas", "1");
+        produce_to_all(&world, &[id], -1, b"shared").await;
+        for broker in &BROKERS[1..] {
+            world.end(*broker, End::Kill);
+            world.fence(*broker);
+        }
+        for _ in 1..5 {
+            world.sleep(500).await;
+            let mut link = world.connect(VICTIM, CLIENTS).await;
+            world.produce(&mut link, id, -1, b"alone").await.expect("it is taken");
+        }
+        let (dir, partition) =
+            (dir_of(&world, id), world.partition(VICTIM, id).expect("it is open"));
+        partition.close().await.expect("a healthy device");
+        world.end(VICTIM, End::Kill);
+        world.fence(VICTIM);
+        for lost in ["/data/journal".into(), dir.join(format!("{:020}.log", 2))] {
+            assert!(world.machine(VICTIM).disk().orphan(&lost));
+        }
+        BROKERS[1..].iter().for_each(|broker| world.begin(*broker));
+        world.sleep(1_000).await;
+        world.decide(Request::ElectLeaders { kind: ElectionKind::Unclean, partitions: None });
+        world.begin(VICTIM);
+        assert_all_have(&world, id, &[0]).await;
+        world.sleep(10_000).await;
+        assert_eq!(segments(&world, VICTIM, true), [1, 3, 4]);
     });
 }
 
