@@ -10,7 +10,7 @@
 //! [`SimNet`]: ports, latencies, partitions, resets.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::{Rc, Weak};
@@ -71,6 +71,10 @@ struct Network {
     ports: RefCell<BTreeMap<SocketAddr, Port>>,
     connections: RefCell<Vec<Weak<Connection>>>,
     next_port: Cell<u16>,
+    /// The nodes that stand behind a proxy.
+    proxied: RefCell<BTreeSet<u64>>,
+    /// Each pair of nodes between which bytes were sent, from and to.
+    senders: RefCell<BTreeSet<(u64, u64)>>,
 }
 
 impl SimNet {
@@ -84,6 +88,8 @@ impl SimNet {
             ports: RefCell::default(),
             connections: RefCell::default(),
             next_port: Cell::new(EPHEMERAL_PORT_MIN),
+            proxied: RefCell::default(),
+            senders: RefCell::default(),
         }))
     }
 
@@ -99,6 +105,18 @@ impl SimNet {
         let ip = SimNet::address(node);
         let port = if port == 0 { self.0.free_port(ip) } else { port };
         Binding::make(&self.0, SocketAddr::new(ip, port), shards)
+    }
+
+    /// Puts a proxy before a node. Where nothing listens, it accepts a connection and closes it.
+    #[doc(hidden)]
+    pub fn add_proxy(&self, node: &Node) {
+        self.0.proxied.borrow_mut().insert(node.number());
+    }
+
+    /// Whether one node has ever sent bytes to another.
+    #[doc(hidden)]
+    pub fn has_sent(&self, from: &Node, to: &Node) -> bool {
+        self.0.senders.borrow().contains(&(from.number(), to.number()))
     }
 
     /// Blocks one direction: packets wait until it reopens.

@@ -15,6 +15,8 @@
 //!
 //! In another, all topics are tiered (`sim_cluster/tiers.rs`).
 //!
+//! Nodes die behind proxies, and a copy of the cluster runs beside it (`sim_cluster/surroundings.rs`).
+//!
 //! Thirty brokers lose a rack (`sim_cluster/racks.rs`).
 //!
 //! A single broker is a cluster of one, with a workload of its own (`sim_cluster/single.rs`).
@@ -91,6 +93,8 @@ mod share_worker;
 mod single;
 #[path = "sim_cluster/stored.rs"]
 mod stored;
+#[path = "sim_cluster/surroundings.rs"]
+mod surroundings;
 #[path = "sim_cluster/tiers.rs"]
 mod tiers;
 #[path = "sim_cluster/watcher.rs"]
@@ -101,6 +105,7 @@ mod world;
 use std::fmt::Debug;
 
 use engine::env::sim::seeds;
+use surroundings::Surroundings;
 use world::{Summary, World, run, run_world};
 
 /// A mutant of any layer.
@@ -146,6 +151,8 @@ pub struct Setup {
     lasting: bool,
     /// Thirty brokers stand in three racks, and one rack is lost before any other fault. No seed draws that.
     racks: bool,
+    /// A story of proxies or copies comes before the other faults. No seed draws that.
+    surroundings: Option<Surroundings>,
     /// A classic member never uses the id that it was given. Faults alone seldom cause that.
     loses_id: bool,
     /// More settings for every node of a cluster.
@@ -284,6 +291,8 @@ fn tier_mutants_are_caught() {
         (RestartsWithoutProducers, "SameAnswer"),
         (InheritsSeal, "Restorable"),
         (AnswersBeforeItLeads, "Restorable"),
+        (TrustsAcknowledgements, "SomewhereAlways"),
+        (EvictsUnseen, "LastCopyStays"),
     ];
     for (mutant, invariant) in all.into_iter().filter(|it| format!("{:?}", it.0).contains(&wanted))
     {
@@ -347,6 +356,51 @@ fn healing_mutants_are_caught() {
         let how = seeds::catch(mutant, run);
         assert!(how.split(':').next().is_some_and(|it| it.ends_with(invariant)), "{how}");
     }
+}
+
+fn with_proxies() -> Setup {
+    let settings = &[("log.scrub.interval.ms", "1000")];
+    Setup { surroundings: Some(Surroundings::Proxies), settings, ..Setup::default() }
+}
+
+fn with_a_copy(base: Setup) -> Setup {
+    Setup { surroundings: Some(Surroundings::Copy), ..base }
+}
+
+#[test]
+fn proxies_cost_no_last_copy() {
+    assert_mean(&run_seeds(with_proxies(), 4, &[]), "records acknowledged", 30.0, |run| {
+        Some(run.acked)
+    });
+}
+
+#[test]
+fn a_copy_of_a_cluster_runs_beside_it() {
+    let runs = run_seeds(with_a_copy(Setup::default()), 8, &[]);
+    assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
+}
+
+#[test]
+fn a_copy_of_a_cluster_leaves_its_bucket_alone() {
+    let runs = run_seeds(with_a_copy(with_tiers()), 3, &[]);
+    assert_mean(&runs, "bytes uploaded", 10_000.0, |run| Some(run.tiered?.0));
+}
+
+#[test]
+fn surroundings_mutants_are_caught() {
+    use coordinator::cluster::tiers::TierMutant::CopyWritesBucket;
+    use coordinator::controller::HealingMutant::{JoinsInheritedBrokers, RebuildsUnproven};
+    use coordinator::quorum::Mutant::{BelieveTwins, DialInheritedAddresses};
+    fn catch_active<M: Copy + Debug + 'static>(mutant: M, setup: Setup) -> String {
+        seeds::catch(mutant, |seed, mutant| engine::mutants::with(mutant, || run(seed, setup)))
+    }
+    let how = catch_active(RebuildsUnproven, with_proxies());
+    assert!(how.starts_with("LastCopyStays"), "{how}");
+    let plain = with_a_copy(Setup::default());
+    catch(plain, Mutant::Quorum, &[DialInheritedAddresses, BelieveTwins]);
+    let how = catch_active(CopyWritesBucket, with_a_copy(with_tiers()));
+    assert!(how.starts_with("CopiesAreHarmless"), "{how}");
+    catch_active(JoinsInheritedBrokers, plain);
 }
 
 #[test]

@@ -145,6 +145,7 @@ impl Connection {
         let network = &self.network;
         let (node, peer) = (self.nodes[from], self.nodes[1 - from]);
         let len = if let Packet::Bytes(bytes) = &packet { bytes.len() as u64 } else { 0 };
+        network.senders.borrow_mut().extend((len > 0).then_some((node, peer)));
         let nanos = len * 1_000_000_000 / network.link(node, peer).bytes_per_second;
         let earliest = network.executor.now().after(network.latency(node, peer));
         let arrival = {

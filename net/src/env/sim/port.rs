@@ -184,6 +184,8 @@ impl Dial {
         }
         let back = network.latency(far, self.from);
         let waiting = network.ports.borrow_mut().get_mut(&self.to).map(Port::deal);
+        // The proxy's queue is dropped at once, and its end of the connection with it.
+        let waiting = waiting.or_else(|| network.proxied.borrow().contains(&far).then(Rc::default));
         let Some(waiting) = waiting else {
             let refused = io::ErrorKind::ConnectionRefused;
             return network.after(back, move || self.done(Err(refused.into())));

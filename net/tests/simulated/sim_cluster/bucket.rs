@@ -37,6 +37,10 @@ pub enum State {
     Denying,
     /// Only the puts of seals fail.
     RefusingSeals,
+    /// Puts are acknowledged, and nothing is stored.
+    Forgetful,
+    /// This broker has another bucket, in which it finds nothing.
+    Hidden(i32),
 }
 
 /// The store of a run.
@@ -54,30 +58,55 @@ pub struct Store {
     pub deleted: RefCell<Vec<String>>,
     /// The gets of records.
     pub reads: Cell<u64>,
+    /// A key that a copy of the cluster has put or deleted.
+    pub changed_by_copy: Cell<Option<String>>,
 }
 
 /// A broker's way to the store of its thread.
-#[derive(Debug)]
-pub struct SimBucket;
+#[derive(Clone, Copy, Debug)]
+pub struct SimBucket {
+    pub broker: i32,
+    /// The broker belongs to a copy of the cluster.
+    pub is_copy: bool,
+}
 
 impl Bucket for SimBucket {
     fn call(&self, operation: Operation) -> Wait<'static, Result<Answer, Fault>> {
-        STORE.with_borrow(Weak::upgrade).expect("the run has a store").call(operation)
+        STORE.with_borrow(Weak::upgrade).expect("the run has a store").call(*self, operation)
     }
 }
 
 impl Store {
     pub fn new(sim: &Sim, random: Random) -> Rc<Store> {
-        let (objects, ever, late, deleted, reads) = Default::default();
+        let (objects, ever, late, deleted, reads, changed_by_copy) = Default::default();
         let (executor, world, state) =
             (sim.executor().clone(), sim.world(), Cell::new(State::Well));
-        let store =
-            Rc::new(Store { executor, world, random, state, objects, ever, late, deleted, reads });
+        let store = Rc::new(Store {
+            executor,
+            world,
+            random,
+            state,
+            objects,
+            ever,
+            late,
+            deleted,
+            reads,
+            changed_by_copy,
+        });
         STORE.set(Rc::downgrade(&store));
         store
     }
 
-    fn call(self: Rc<Self>, operation: Operation) -> Wait<'static, Result<Answer, Fault>> {
+    fn call(
+        self: Rc<Self>,
+        from: SimBucket,
+        operation: Operation,
+    ) -> Wait<'static, Result<Answer, Fault>> {
+        let is_change = matches!(operation, Operation::Put(..) | Operation::Delete(..));
+        if let (true, Operation::Put(key, _) | Operation::Delete(key)) = (from.is_copy, &operation)
+        {
+            self.changed_by_copy.set(Some(key.clone()));
+        }
         let (random, state) = (&self.random, self.state.get());
         let millis = |low, high| Duration::from_millis(random.between(low, high));
         let way_max = ROUND_TRIP_MAX.as_millis() as u64 / 2;
@@ -87,6 +116,12 @@ impl Store {
         let (effect, answer, cause) = match state {
             State::Down => (random.chance(1, 4).then_some(way), LATE_MAX, Some(Cause::Unreachable)),
             State::Denying => (None, way, Some(Cause::Denied)),
+            // It has been noted, and must not confuse the other checks.
+            _ if from.is_copy && is_change => (None, way, Some(Cause::Denied)),
+            State::Forgetful if matches!(operation, Operation::Put(..)) => (None, way, None),
+            State::Hidden(broker) if broker == from.broker => {
+                (None, way, matches!(operation, Operation::Get(..)).then_some(Cause::Missing))
+            }
             State::RefusingSeals if is_seal => (None, way, Some(Cause::Refused)),
             State::Flaky(one_in) if random.chance(1, one_in) => match random.below(4) {
                 0 => (None, way, Some(Cause::Throttled)),
@@ -114,7 +149,8 @@ impl Store {
             _ = is_answered.reach(1).await;
             let failed =
                 cause.map(|cause| Err(Fault::new(cause, format!("the store is {state:?}"))));
-            failed.or(outcome.take()).expect("it has taken effect")
+            let done = || effect.map_or(Some(Ok(Answer::default())), |_| outcome.take());
+            failed.or_else(done).expect("it has taken effect")
         })
     }
 
@@ -135,7 +171,7 @@ impl Store {
                 let missing = || Fault::new(Cause::Missing, format!("{key} is missing"));
                 let bytes = objects.get(&key).ok_or_else(missing)?;
                 let range = range.map_or(0..bytes.len(), |it| it.start as usize..it.end as usize);
-                answer.bytes = bytes[range].to_vec();
+                answer.bytes = bytes.get(range).ok_or_else(missing)?.to_vec();
                 self.reads.update(|count| count + u64::from(key.ends_with(".log")));
                 let at = self.random.below(answer.bytes.len() as u64) as usize;
                 match is_garbled {

@@ -23,6 +23,7 @@ use net::process::node::{Process, run_coordinator, run_shard};
 use security::Security;
 
 use super::Mutant;
+use super::bucket::SimBucket;
 use super::groups::{ASSIGNMENT_INTERVAL, GroupNumbers, HEARTBEAT};
 use super::identities;
 use super::single::Limits;
@@ -135,6 +136,8 @@ pub struct Machine {
     /// The supervisor does not restart the present life.
     stays_down: Cell<bool>,
     pub lives: Cell<u64>,
+    /// `Some` for a copy of another machine: whether its directory shows that.
+    copied: Option<bool>,
 }
 
 impl Machine {
@@ -154,7 +157,26 @@ impl Machine {
             stop: RefCell::new(Watch::new(0)),
             stays_down: Cell::new(false),
             lives: Cell::new(0),
+            copied: None,
         }
+    }
+
+    /// Another machine with a copy of this one's disk, as after such an `end`. A copy of the files `knows` that it is one,
+    /// and a clone of the machine does not.
+    pub fn copy_to(&self, node: Node, end: End, knows: bool) -> Machine {
+        let copy = Machine {
+            copied: Some(knows),
+            ..Machine::new(node, self.id, self.role, self.numbers.clone())
+        };
+        copy.node.disk().restore(&self.node.disk().snapshot());
+        copy.past.replace(self.past.borrow().clone());
+        copy.directories.set(self.directories.get());
+        copy.lost.set(self.lost.get());
+        // Its runs have other names than those of the original.
+        copy.lives.set(self.lives.get() + 1_000);
+        drop(copy.node.env());
+        copy.end(end);
+        copy
     }
 
     /// Sets the voters.
@@ -248,7 +270,9 @@ impl Machine {
             Options::new(self.resolved(), ClusterId::new(numbers.cluster), self.shards());
         options.security = Arc::new(Security::load(&options.broker.security).expect("no files"));
         options.bounds.span_bytes_min = 1;
-        numbers.tiers.inspect(|tiers| tiers.apply(&mut options, numbers.cluster));
+        let bucket = SimBucket { broker: self.id, is_copy: self.copied.is_some() };
+        numbers.tiers.inspect(|tiers| tiers.apply(&mut options, numbers.cluster, bucket));
+        options.has_moved = self.copied == Some(true);
         if let Some(mutant) = numbers.mutant {
             self.mutate(&mut options, mutant);
         }

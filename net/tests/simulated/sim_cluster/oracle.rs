@@ -62,6 +62,12 @@ pub enum Invariant {
     SharedStallMovesNothing,
     /// In a cluster: damage is repaired while some replica has each record.
     DamageIsRepaired,
+    /// In a cluster: a replica keeps the records that no other can serve.
+    LastCopyStays,
+    /// A copy of a cluster that runs elsewhere changes nothing of the original.
+    CopiesAreHarmless,
+    /// A copy of a cluster serves its records at the addresses in its settings.
+    ClustersCanMove,
     /// In a cluster: an empty node gets the vote of the controller that it replaces.
     NodesCanBeReplaced,
     /// In a group: a partition has at most one owner at a time.

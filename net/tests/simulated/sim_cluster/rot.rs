@@ -21,13 +21,13 @@ const BLOCK_BYTES: u64 = 4_096;
 
 /// A batch in a segment.
 #[derive(Clone)]
-struct Stored {
-    path: PathBuf,
-    bytes: Range<u64>,
-    offset: u64,
+pub struct Stored {
+    pub path: PathBuf,
+    pub bytes: Range<u64>,
+    pub offset: u64,
 }
 
-fn stored(machine: &Machine, id: TopicPartition) -> Vec<Stored> {
+pub fn stored(machine: &Machine, id: TopicPartition) -> Vec<Stored> {
     let (dir, mut all) = (partition_dir(Path::new(&machine.data()), id), Vec::new());
     let paths = machine.node.disk().files().into_iter().map(PathBuf::from);
     for path in paths.filter(|it| it.starts_with(&dir) && it.extension() == Some("log".as_ref())) {
@@ -42,7 +42,7 @@ fn stored(machine: &Machine, id: TopicPartition) -> Vec<Stored> {
 }
 
 /// The bytes of a batch, unless the device cannot read them.
-fn bytes_of(machine: &Machine, batch: &Stored) -> Option<Vec<u8>> {
+pub fn bytes_of(machine: &Machine, batch: &Stored) -> Option<Vec<u8>> {
     let Range { start, end } = batch.bytes;
     let bytes = machine.node.disk().bytes(&batch.path)?.get(start as usize..end as usize)?.to_vec();
     machine.node.disk().is_readable(&batch.path).then_some(bytes)

@@ -19,7 +19,7 @@ use net::wire::elect_leaders::ElectLeadersRequest;
 use net::wire::restore::{RestoreTopicRequest, RestoreTopicResponse};
 use net::wire::{ErrorCode, list_offsets};
 use tiering::keys::Keys;
-use tiering::remote::Remote;
+use tiering::remote::{Access, Remote};
 
 use super::bucket::{LATE_MAX, SimBucket, State, Store};
 use super::client::ClusterClient;
@@ -68,8 +68,9 @@ impl TierNumbers {
     }
 
     /// The caches are so small that reads go to the bucket again and again.
-    pub fn apply(&self, options: &mut Options, cluster: &str) {
-        options.remote = Arc::new(Remote::new(Some(Arc::new(SimBucket)), Keys::new("", cluster)));
+    pub fn apply(&self, options: &mut Options, cluster: &str, bucket: SimBucket) {
+        options.remote = Arc::new(Remote::new(Some(Arc::new(bucket)), Keys::new("", cluster)));
+        options.remote.set_access(Access::Undecided);
         let sizes = &mut options.tier_sizes;
         (sizes.block, sizes.object, sizes.page_objects) =
             (self.block, self.object, self.page_objects);
@@ -169,6 +170,7 @@ impl Tiers {
                 State::Slow,
                 State::Down,
                 State::Denying,
+                State::Forgetful,
             ];
             self.set(world, states[self.random.below(states.len() as u64) as usize]);
             world.sim.sleep(Duration::from_millis(self.random.between(100, 1_500))).await;
@@ -193,9 +195,10 @@ impl Tiers {
         let story = async {
             self.look_back(world, &member).await?;
             self.outage(world, &member).await?;
-            match self.random.below(3) {
+            match self.random.below(4) {
                 0 => self.crash_before_seal(world, &member).await?,
                 1 => self.elect_uncleanly(world, &member).await?,
+                2 => self.hide_from_follower(world, &member).await?,
                 _ => {}
             }
             self.come_to_rest(world, &member).await?;
@@ -248,6 +251,31 @@ impl Tiers {
         future::or(member.insist(read), late).await?;
         self.set(world, State::Well);
         Ok(())
+    }
+
+    /// A follower that has another bucket keeps the records that its leader has uploaded.
+    async fn hide_from_follower(&self, world: &World, member: &ClusterClient) -> Kept {
+        let id = first_of(world, KEPT);
+        let leader = || world.image().partition(id.topic, id.partition).and_then(|it| it.leader);
+        let (before, mut brokers) = (leader(), world.machines.iter().filter(|it| it.role.serves()));
+        let follower = brokers.find(|it| before.is_some_and(|leader| leader.0 != it.id));
+        let Some(follower) = follower else { return Ok(()) };
+        self.set(world, State::Hidden(follower.id));
+        let first = write(member, KEPT, 1).await?;
+        for _ in 0..4 {
+            world.pause(500, 1_000).await;
+            write(member, KEPT, 1).await?;
+        }
+        world.pause(1_000, 1_500).await;
+        let oldest = super::rot::stored(follower, id).iter().map(|it| it.offset as i64).min();
+        self.set(world, State::Well);
+        match oldest.is_some_and(|oldest| oldest > first) {
+            true => broken(
+                Invariant::LastCopyStays,
+                format!("{} has evicted offset {first}", follower.name()),
+            ),
+            false => Ok(()),
+        }
     }
 
     /// The partition is idle afterwards, so only its next leader can write the seal.

@@ -42,6 +42,7 @@ use super::oracle::{Broken, Invariant, Kept, Oracle, Place, broken};
 use super::producer::produce;
 use super::share_worker::Shares;
 use super::single::Limits;
+use super::surroundings::Surroundings;
 use super::tiers::{TierNumbers, Tiers};
 use super::watcher::{Registry, is_whole, watch};
 
@@ -146,6 +147,7 @@ pub struct World {
     loses_files: bool,
     has_lasting_faults: bool,
     loses_rack: bool,
+    surroundings: Option<Surroundings>,
     pub has_setbacks: bool,
     pub sim: Sim,
 }
@@ -192,7 +194,8 @@ impl World {
         // From a source of their own: what else happens on a seed does not depend on them.
         let of_groups = sim.workload(GROUP_STREAM);
         // Lasting faults and tiers take long, so the costly workloads are rarer beside them.
-        let rarer = if setup.lasting || setup.tiers { 5 } else { 1 };
+        let rarer =
+            if setup.lasting || setup.tiers || setup.surroundings.is_some() { 5 } else { 1 };
         let has =
             |random: &Random, one_in: u64| !setup.is_single && random.chance(1, one_in * rarer);
         let groups = (has(&of_groups, 2) || setup.groups).then(|| GroupNumbers::draw(&of_groups));
@@ -208,6 +211,10 @@ impl World {
         if setup.lasting {
             // A leader tells a silent follower from a slow one only after several fetches.
             numbers.lag_max += Duration::from_millis(2_200);
+        }
+        if setup.surroundings == Some(Surroundings::Proxies) {
+            // A repair gives up before the dead are fenced.
+            numbers.session += Duration::from_secs(4);
         }
         let roles: Vec<(i32, Role)> = match random.chance(1, 3) {
             _ if setup.is_single => vec![(1, Role::Single)],
@@ -271,6 +278,7 @@ impl World {
             loses_files: setup.lost_files,
             has_lasting_faults: setup.lasting,
             loses_rack: setup.racks,
+            surroundings: setup.surroundings,
             has_setbacks: setup.setbacks,
             sim,
         };
@@ -400,6 +408,10 @@ impl World {
         if self.loses_rack {
             Box::pin(self.lose_rack(&admin)).await?;
             has_faults = self.random.chance(1, 2);
+        }
+        if let Some(surroundings) = self.surroundings {
+            Box::pin(self.meet(surroundings)).await?;
+            has_faults = self.random.chance(1, 3);
         }
         if self.has_lasting_faults {
             Box::pin(self.inject_lasting_faults()).await?;
@@ -647,8 +659,8 @@ impl World {
     }
 
     /// Starts processes again that have ended by themselves, as a supervisor would; for ever. A
-    /// machine whose device has failed is rebooted: after a failed sync its page cache may show data that
-    /// the device lacks, which recovery would believe and a later power cut would take.
+    /// machine whose device has failed is rebooted, because a real process refuses to go on with such a
+    /// directory. The engine's crash tests restart without a reboot.
     async fn supervise(&self) -> Kept {
         loop {
             self.sim.sleep(Duration::from_millis(if self.is_single() { 5 } else { 20 })).await;
