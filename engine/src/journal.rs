@@ -32,16 +32,17 @@ use std::time::Duration;
 
 use futures_lite::future;
 
+use crate::backlog::Backlog;
+use crate::disk::Disk;
 use crate::env::{BLOCK_ALIGN, Env};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
-use crate::log::{self, Disk, Mark, Mutant, Writeback};
-use crate::mutants::armed;
-use crate::store::Usage;
+use crate::log::{self, Mark, Writeback};
+use crate::mutants::{Mutant, armed};
 use crate::time::Instant;
+use crate::usage::Usage;
 use crate::wait::Turns;
 
-mod backlog;
 mod checkpointer;
 mod frame;
 mod header;
@@ -52,7 +53,6 @@ mod wal;
 use header::HeaderFile;
 use wal::Wal;
 
-pub(crate) use backlog::Backlog;
 pub(crate) use frame::Kind;
 pub(crate) use recovery::{Outcome, acknowledge_loss, recover_some};
 pub use recovery::{Replayed, recover};

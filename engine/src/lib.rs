@@ -82,4 +82,9 @@ pub mod store;
 pub mod time;
 pub mod wait;
 
+mod backlog;
+mod cache;
+mod disk;
+mod usage;
+
 pub use store::{Store, StoreError, StoreOptions, run};

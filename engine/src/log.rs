@@ -31,6 +31,7 @@ use std::rc::{Rc, Weak};
 use crate::batch::{Checked, Stamp, TimestampType};
 use crate::compaction::plan::Expiring;
 use crate::config::LogConfig;
+use crate::disk::Promise;
 use crate::env::{Env, Queue};
 use crate::epochs::{Epochs, TooManyEpochs};
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
@@ -57,10 +58,8 @@ pub mod truncation;
 
 mod ages;
 mod aside;
-pub(crate) mod cache;
 mod checkpoints;
 mod cursor;
-mod disk;
 mod files;
 mod holes;
 mod index_file;
@@ -77,9 +76,9 @@ mod write_behind;
 mod writeback;
 mod writer;
 
+pub use crate::disk::{Disk, Volume};
 pub use aside::Aside;
 pub use compact::{Cleaner, CompactError, Compacted};
-pub use disk::{Disk, Volume};
 pub use mutant::Mutant;
 pub use observer::Observer;
 pub use outline::Outline;
@@ -94,7 +93,6 @@ pub use truncation::TruncateError;
 pub use write_behind::WriteBehind;
 
 pub(crate) use syncs::Mark;
-pub(crate) use write_behind::ROOMY_BYTES;
 pub(crate) use writeback::Writeback;
 
 use checkpoints::CheckpointState;
@@ -269,7 +267,7 @@ pub(crate) struct Inner<E: Env> {
     /// The state at the last checkpoint.
     pub checkpoint: Cell<CheckpointState>,
     /// The room for the next checkpoint in both slots.
-    pub promise: disk::Promise,
+    pub promise: Promise,
     /// One task at a time writes a checkpoint, or removes or replaces segments.
     pub checkpoint_turns: Turns,
     /// Rises while the task that has that turn waits for room, or the writer for a repair.

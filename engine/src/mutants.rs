@@ -3,6 +3,12 @@
 use std::any::Any;
 use std::cell::RefCell;
 
+pub(crate) mod log;
+pub(crate) mod store;
+
+pub(crate) use log::Mutant;
+pub(crate) use store::StoreMutant;
+
 thread_local! {
     static INJECTED: RefCell<Option<Box<dyn Any>>> = const { RefCell::new(None) };
 }

@@ -16,16 +16,14 @@ use crate::log::{Disk, Log, Shared};
 use crate::wait::Turns;
 
 mod error;
-mod mutant;
 mod options;
 mod records;
-mod usage;
 
+pub use crate::mutants::store::StoreMutant;
+pub use crate::usage::{Figure, Usage};
 pub use error::StoreError;
-pub use mutant::StoreMutant;
 pub use options::{IoMode, StoreOptions};
 pub use records::{OwnedRecord, StoreLog};
-pub use usage::{Figure, Usage};
 
 /// One shard's part of a data directory: its journal, its cache, the writes of its logs, and their back-pressure.
 /// Cloning shares it.

@@ -16,9 +16,8 @@ use super::frame::Kind;
 use super::parts::{Parts, wait_for_change};
 use super::wal::Wal;
 use crate::env::{Env, File, patiently};
-use crate::log::{Mark, Mutant};
-use crate::mutants::is_active;
-use crate::store::StoreMutant;
+use crate::log::Mark;
+use crate::mutants::{Mutant, StoreMutant, is_active};
 
 /// A part is freed when its first frame is so old.
 const LIVE_MAX: Duration = Duration::from_secs(15);

@@ -9,8 +9,7 @@ use std::time::Duration;
 use super::DIR;
 use super::frame::{Header, Kind};
 use crate::env::{Env, File, Open, Trouble};
-use crate::log::Mutant;
-use crate::mutants::armed;
+use crate::mutants::{Mutant, armed};
 use crate::wait::Turns;
 
 /// The pause before a step is tried again that has lacked space, descriptors or memory.

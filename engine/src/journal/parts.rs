@@ -20,9 +20,10 @@ use super::Place;
 use super::frame::Kind;
 use super::header::{RETRY_PAUSE, insist};
 use super::wal::Wal;
+use crate::disk::ROOMY_BYTES;
 use crate::env::memory::{HUGE_PAGE_BYTES, Pages};
 use crate::env::{Env, File, Open, Slice, Trouble};
-use crate::log::{Mark, ROOMY_BYTES};
+use crate::log::Mark;
 use crate::time::Instant;
 
 /// Free parts lose frames of this age.

@@ -14,9 +14,7 @@ use super::DIR;
 use super::frame::{Header, Kind, OldHeader};
 use super::header::in_use;
 use crate::env::{BLOCK_ALIGN, Entry, Env, File, Open, patiently};
-use crate::log::Mutant;
-use crate::mutants::{armed, is_active};
-use crate::store::StoreMutant;
+use crate::mutants::{Mutant, StoreMutant, armed, is_active};
 
 mod replay;
 mod scan;

@@ -12,15 +12,17 @@ use futures_lite::future;
 use super::frame::{Entry, HEAD_BYTES, Head, Kind, begin_entry, entry_bytes};
 use super::header::{HeaderFile, insist};
 use super::parts::{self, Parts};
-use super::{At, Backlog, Limits, Place, Sizes, checkpointer};
+use super::{At, Limits, Place, Sizes, checkpointer};
+use crate::backlog::Backlog;
+use crate::disk::Disk;
 use crate::env::memory::{Arena, Pages};
 use crate::env::{BLOCK_ALIGN, Env, File, Queue};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
-use crate::log::{Disk, Mark, Mutant};
-use crate::mutants::{armed, is_active};
+use crate::log::Mark;
+use crate::mutants::{Mutant, StoreMutant, armed, is_active};
 use crate::prefetch;
-use crate::store::{StoreMutant, Usage};
+use crate::usage::Usage;
 use crate::wait::{Gate, Watch};
 
 /// Largest frame, in bytes.

@@ -5,10 +5,10 @@
 
 use std::io;
 
-use super::disk::BLOCK_BYTES;
 use super::permits::Work;
 use super::{Inner, Mutant, ReadError, State};
 use crate::checkpoint::Checkpoint;
+use crate::disk::BLOCK_BYTES;
 use crate::env::{Env, Queue, Trouble};
 use crate::ids::Offset;
 use crate::producers::Producers;

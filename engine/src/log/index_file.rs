@@ -5,9 +5,9 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use super::disk::BLOCK_BYTES;
 use super::read::Walk;
 use super::{Inner, Mutant, ReadError};
+use crate::disk::BLOCK_BYTES;
 use crate::env::{Env, File, Open, Queue, Trouble};
 use crate::ids::Offset;
 use crate::segment::index::{INTERVAL_BYTES_MAX, Index, Saved, Summary};

@@ -10,6 +10,7 @@ use crate::batch::RecordFault;
 use crate::env::{BLOCK_ALIGN, Env, File, Slice};
 use crate::ids::Offset;
 use crate::segment::Segment;
+pub use crate::segment::tail::Limit;
 
 /// A reader that takes at least so many bytes from a file is likely to go on, so the next are read ahead …
 const SEQUENTIAL_BYTES_MIN: usize = 32 << 10;
@@ -42,18 +43,6 @@ impl Chunk {
             self.slices.push(slice);
         }
     }
-}
-
-/// How much to read.
-#[derive(Clone, Copy, Debug)]
-pub struct Limit {
-    /// Stop before this many bytes are exceeded.
-    pub bytes_max: usize,
-    /// Exclusive: no batch that reaches this offset (the high watermark, for consumers).
-    pub bound: Offset,
-    /// Give the first batch even if it alone exceeds `bytes_max` (KIP-74), so that a reader can
-    /// always make progress. Without this, a read costs about `bytes_max`, however long the batches are.
-    pub at_least_one: bool,
 }
 
 /// Why a log cannot be read.

@@ -9,9 +9,9 @@
 use std::io;
 use std::rc::Rc;
 
-use super::disk::BLOCK_BYTES;
 use super::{Inner, Log, Mutant, ReadError, Status};
 use crate::config::LogConfig;
+use crate::disk::BLOCK_BYTES;
 use crate::env::{Env, Trouble};
 use crate::ids::Offset;
 use crate::segment::{Segment, index_path, log_path};

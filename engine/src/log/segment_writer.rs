@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_lite::future::or;
 use nix::errno::Errno;
 
-use super::disk::blocks_added;
 use super::writer::{FULL_PAUSE, WRITE_BACK_BYTES, WRITE_BACK_SYNCED_BYTES};
 use super::{AppendError, Durability, Inner, Mutant, Status};
+use crate::disk::blocks_added;
 use crate::env::{BLOCK_ALIGN, Env, File, Open, Trouble, is_unreadable};
 use crate::ids::Offset;
 use crate::segment::output::Output;

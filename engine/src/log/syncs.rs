@@ -12,9 +12,8 @@ use super::permits::Work;
 use super::{AppendError, Durability, Inner, Mutant, State};
 use crate::env::{Env, File, Queue};
 use crate::ids::Offset;
-use crate::mutants::is_active;
+use crate::mutants::{StoreMutant, is_active};
 use crate::segment::Segment;
-use crate::store::StoreMutant;
 use crate::wait::{Permit, Watch};
 
 /// How far a log has become durable, in which way. All are exclusive end offsets.

@@ -17,9 +17,8 @@ use super::{Inner, Mutant, ReadError};
 use crate::batch::Header;
 use crate::env::{Env, File, Open, is_unreadable};
 use crate::ids::Offset;
-use crate::mutants::is_active;
+use crate::mutants::{StoreMutant, is_active};
 use crate::segment::{Segment, log_path};
-use crate::store::StoreMutant;
 
 /// Longest batch that a short read passes on the way to its offset, in bytes. The index leads past longer ones.
 const SKIPPED_BYTES_MAX: usize = crate::segment::index::INTERVAL_BYTES_MAX as usize;

@@ -1,4 +1,4 @@
-//! Appends that never wait for a file system. A batch is copied into the [cache](super::cache), where it can
+//! Appends that never wait for a file system. A batch is copied into the [cache](crate::cache), where it can
 //! be read at once. The log's [writer](super::segment_writer) brings it to its segment later.
 //!
 //! | the batch | survives the process by | survives a power cut by | reaches its segment |
@@ -17,20 +17,15 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::disk::blocks_added;
 use super::{AppendError, Inner, Log, Mark, State, segment_writer};
 use crate::batch::{Checked, Header};
+use crate::disk::{ROOMY_BYTES, blocks_added};
 use crate::env::{BLOCK_ALIGN, Env, Queue};
 use crate::ids::Offset;
 use crate::journal::{At, Journal, Kind};
-use crate::mutants::is_active;
+use crate::mutants::{StoreMutant, is_active};
 use crate::segment::{SECTOR, Segment};
-use crate::store::StoreMutant;
 use crate::wait::{Closed, Watch};
-
-/// With less room than this beyond the reserve no write is deferred and no space reserved: a journal can only be
-/// replayed if the segments have room for what they lack.
-pub(crate) const ROOMY_BYTES: u64 = 256 << 20;
 
 /// While the journal's frames are large, a log gathers half a frame, and up to so many times the usual. Such a write
 /// adds little to a frame's latency, and the device flushes few large writes faster than many small ones.

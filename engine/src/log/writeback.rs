@@ -11,9 +11,10 @@ use std::time::Duration;
 use futures_lite::future::{or, yield_now};
 
 use super::Inner;
-use super::cache::Cache;
+use crate::backlog::Backlog;
+use crate::cache::Cache;
 use crate::env::{Env, Queue};
-use crate::journal::{Backlog, Sizes};
+use crate::journal::Sizes;
 use crate::time::Instant;
 use crate::wait::{Turn, Turns};
 

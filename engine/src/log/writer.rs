@@ -15,9 +15,9 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use zerocopy::IntoBytes;
 
-use super::disk::blocks_added;
 use super::{AppendError, Durability, Inner, Mutant, State, Status};
 use crate::batch::{Checked, Header, Stamp};
+use crate::disk::{DECISION_PERCENT, EMPTY_MARKER_PERCENT, MARKER_PERCENT, blocks_added};
 use crate::env::{Env, File, Open, Queue, Trouble, patiently};
 use crate::epochs::TooManyEpochs;
 use crate::ids::Offset;
@@ -38,14 +38,6 @@ pub(super) const WRITE_BACK_BYTES: u64 = 2 << 20;
 /// The step where producers wait for the journal, which shares the device. Their p99 at 20 MB/s was 19 ms
 /// with the larger step, and 4 ms with this one.
 pub(super) const WRITE_BACK_SYNCED_BYTES: u64 = 256 << 10;
-
-/// Markers of open transactions leave this percentage of what their log's records leave of a volume's reserve.
-/// It is below the coordinators' half, so that offset commits cannot keep a transaction from ending.
-pub(super) const MARKER_PERCENT: u16 = 40;
-/// The same for other markers. It is above the coordinators' half, because a client can cause any number.
-const EMPTY_MARKER_PERCENT: u16 = 60;
-/// The same for a coordinator's decision. That is 45% of the reserve, so its markers have room too.
-pub(super) const DECISION_PERCENT: u16 = 90;
 
 /// The pause before a step that cannot be given up is tried again on a full volume.
 pub(super) const FULL_PAUSE: Duration = Duration::from_millis(100);

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use crate::env::memory::Pages;
 use crate::env::{BLOCK_ALIGN, Env, File, Slice};
-use crate::mutants::is_active;
-use crate::store::StoreMutant;
+use crate::mutants::{StoreMutant, is_active};
 use crate::time::Instant;
 
 /// A log reserves as many bytes as it has written within about this time …

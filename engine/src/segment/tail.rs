@@ -1,4 +1,4 @@
-//! The newest batches of a segment, in its store's [cache](crate::log::cache).
+//! The newest batches of a segment, in its store's [cache](crate::cache).
 //!
 //! ```text
 //!  file:  … ───────────────────────────┤
@@ -14,18 +14,29 @@ use std::rc::Rc;
 
 use zerocopy::IntoBytes;
 
+use crate::backlog::Backlog;
 use crate::batch::Header;
 use crate::env::memory::Buffer;
 use crate::env::{BLOCK_ALIGN, Slice};
 use crate::ids::Offset;
-use crate::journal::Backlog;
-use crate::log::Limit;
 use crate::prefetch;
 
 /// Runs of one write or read: each is up to two of the kernel's 1,024 vectors.
 const RUNS_MAX: usize = 500;
 /// A write takes no further run beyond so many bytes, so that a long backlog frees memory in steps.
 const WRITE_BYTES_MAX: u64 = 4 << 20;
+
+/// How much to read.
+#[derive(Clone, Copy, Debug)]
+pub struct Limit {
+    /// Stop before this many bytes are exceeded.
+    pub bytes_max: usize,
+    /// Exclusive: no batch that reaches this offset (the high watermark, for consumers).
+    pub bound: Offset,
+    /// Give the first batch even if it alone exceeds `bytes_max` (KIP-74), so that a reader can
+    /// always make progress. Without this, a read costs about `bytes_max`, however long the batches are.
+    pub at_least_one: bool,
+}
 
 /// The facts about a slab of the cache that its runs share.
 pub(crate) struct SlabState {

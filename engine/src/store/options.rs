@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Usage;
 use crate::env::{BLOCK_ALIGN, Space};
 use crate::journal::{Limits, PARTS_MIN, Sizes};
 use crate::log::{Bounds, Volume, WriteBehind};
+use crate::usage::Usage;
 
 /// The journals of a directory take at most this part of its volume, unless that leaves them too few parts.
 const VOLUME_SHARE: u64 = 16;

@@ -41,7 +41,7 @@ fn is_core(path: &str) -> bool {
         "engine/src/segment/index.rs",
         "engine/src/env/sim/random.rs",
         "engine/src/env/sim/disk.rs",
-        "engine/src/log/mutant.rs",
+        "engine/src/mutants/log.rs",
         "engine/src/log/recovery/cases.rs",
     ];
     const NET: [&str; 1] = ["wire"];

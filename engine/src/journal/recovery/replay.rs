@@ -12,9 +12,8 @@ use super::Replayed;
 use super::scan::Found;
 use crate::env::{Env, File, Open, Slice, is_unreadable, patiently};
 use crate::ids::Offset;
-use crate::mutants::is_active;
+use crate::mutants::{StoreMutant, is_active};
 use crate::segment::log_path;
-use crate::store::StoreMutant;
 
 /// The frames that are in memory at a time, in bytes. Each segment is opened once for them.
 const WINDOW_BYTES: usize = 64 << 20;

@@ -8,8 +8,7 @@ use std::rc::Rc;
 use super::super::frame::{Entry, HEAD_BYTES, Head, Header, Kind, OldHeader, entries};
 use crate::env::{BLOCK_ALIGN, Env, File, Open, patiently};
 use crate::ids::Offset;
-use crate::log::Mutant;
-use crate::mutants::armed;
+use crate::mutants::{Mutant, armed};
 
 /// The parts of a journal of version 1.
 const OLD_PARTS: u64 = 3;

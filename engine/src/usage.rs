@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The memory and the disk space that a [`Store`](super::Store) takes, and how often its cache helps.
+/// The memory and the disk space that a [`Store`](crate::Store) takes, and how often its cache helps.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Usage {

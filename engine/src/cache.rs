@@ -15,14 +15,14 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::backlog::Backlog;
 use crate::env::memory::{Arena, HUGE_PAGE_BYTES, Pages};
 use crate::env::{BLOCK_ALIGN, Env, Queue};
 use crate::ids::Offset;
-use crate::journal::Backlog;
 use crate::segment::Segment;
 use crate::segment::tail::SlabState;
-use crate::store::Usage;
 use crate::time::Instant;
+use crate::usage::Usage;
 
 /// The first slab, in bytes. Each further one doubles the cache, up to the size of a huge page.
 const SLAB_BYTES_MIN: usize = 16 << 10;

@@ -1,7 +1,4 @@
-//! Mutants, which prove that the crash test detects bugs. Each of these, switched on in
-//! [`super::Bounds::mutant`], must make the test fail within a thousand seeds (`scripts/mutants`).
-//! They live here and not in a patch so that the proof runs with every test run, on the current
-//! code. A release build has none ([`crate::mutants`]).
+//! The mutants of a log; [`crate::log::mutant`] says what they are for.
 
 /// One bug that storage engines have really had.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use super::writer::{DECISION_PERCENT, MARKER_PERCENT};
 use crate::env::{Env, File, Space};
 use crate::time::Timestamp;
 use crate::wait::Watch;
@@ -18,13 +17,25 @@ use crate::wait::Watch;
 const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
 
 /// A file takes whole blocks of this size.
-pub(super) const BLOCK_BYTES: u64 = 4 << 10;
+pub(crate) const BLOCK_BYTES: u64 = 4 << 10;
+
+/// Markers of open transactions leave this percentage of what their log's records leave of a volume's reserve.
+/// It is below the coordinators' half, so that offset commits cannot keep a transaction from ending.
+pub(crate) const MARKER_PERCENT: u16 = 40;
+/// The same for other markers. It is above the coordinators' half, because a client can cause any number.
+pub(crate) const EMPTY_MARKER_PERCENT: u16 = 60;
+/// The same for a coordinator's decision. That is 45% of the reserve, so its markers have room too.
+pub(crate) const DECISION_PERCENT: u16 = 90;
+
+/// With less room than this beyond the reserve no write is deferred and no space reserved: a journal can only be
+/// replayed if the segments have room for what they lack.
+pub(crate) const ROOMY_BYTES: u64 = 256 << 20;
 
 /// A look counts for so many milliseconds where no failing write tells that another program has taken the room.
 const LOOK_MS_MAX: u64 = 50;
 
 /// The bytes of the blocks that a file gains when it grows over `range`.
-pub(super) fn blocks_added(range: Range<u64>) -> u64 {
+pub(crate) fn blocks_added(range: Range<u64>) -> u64 {
     range.end.next_multiple_of(BLOCK_BYTES) - range.start.next_multiple_of(BLOCK_BYTES)
 }
 
@@ -108,7 +119,7 @@ impl Disk {
     }
 
     /// Fails with [`io::ErrorKind::StorageFull`] unless two small files leave `percent` of the reserve of `dir` free.
-    pub(super) async fn ensure_room_for_files(
+    pub(crate) async fn ensure_room_for_files(
         &self,
         env: &impl Env,
         dir: &Path,
@@ -121,7 +132,7 @@ impl Disk {
     }
 
     /// Whether `len` more bytes in a file of `dir` leave `percent` of the volume's reserve free.
-    pub(super) fn has_room(&self, file: &impl File, dir: &Path, len: u64, percent: u8) -> bool {
+    pub(crate) fn has_room(&self, file: &impl File, dir: &Path, len: u64, percent: u8) -> bool {
         let left = self.0.unchecked.get().checked_sub(len);
         let left = left.filter(|_| !self.0.volume.is_full.load(Ordering::Relaxed));
         let left = left.or_else(|| self.look(file.space(), dir, len, percent));
@@ -166,7 +177,7 @@ impl Disk {
     }
 
     /// The same if the last look is old.
-    pub(super) fn expire_look(&self, now: Timestamp) {
+    pub(crate) fn expire_look(&self, now: Timestamp) {
         if now.0.abs_diff(self.0.expired_at.get()) >= LOOK_MS_MAX {
             self.0.expired_at.set(now.0);
             self.look_again();
@@ -174,16 +185,16 @@ impl Disk {
     }
 
     /// Counts bytes as taken until [`Disk::release`].
-    pub(super) fn reserve(&self, bytes: u64) {
+    pub(crate) fn reserve(&self, bytes: u64) {
         self.0.volume.unwritten_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub(super) fn release(&self, bytes: u64) {
+    pub(crate) fn release(&self, bytes: u64) {
         self.0.volume.unwritten_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     /// The bytes that were free beyond `percent` of the reserve at a recent write.
-    pub(super) fn free_bytes(&self, percent: u8) -> Option<u64> {
+    pub(crate) fn free_bytes(&self, percent: u8) -> Option<u64> {
         let (free, reserve) = self.0.space.get()?;
         Some(free.saturating_sub(reserve * u64::from(percent) / 100))
     }
