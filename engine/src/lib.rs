@@ -85,6 +85,7 @@ pub mod wait;
 mod backlog;
 mod cache;
 mod disk;
+mod progress;
 mod usage;
 
 pub use store::{Store, StoreError, StoreOptions, run};

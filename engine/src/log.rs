@@ -29,7 +29,6 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
 use crate::batch::{Checked, Stamp, TimestampType};
-use crate::compaction::plan::Expiring;
 use crate::config::LogConfig;
 use crate::disk::Promise;
 use crate::env::{Env, Queue};
@@ -38,6 +37,7 @@ use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::journal::{Journal, Place};
 use crate::mutants::armed;
 use crate::producers::{ProducerError, Producers, SequenceCheck, Written};
+use crate::progress::Progress;
 use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
 use crate::wait::{Closed, FairSemaphore, Gate, Turns, Watch};
@@ -72,6 +72,7 @@ mod segment_writer;
 mod swap;
 mod syncs;
 mod walk;
+mod watches;
 mod write_behind;
 mod writeback;
 mod writer;
@@ -92,13 +93,12 @@ pub use transactions::Aborted;
 pub use truncation::TruncateError;
 pub use write_behind::WriteBehind;
 
-pub(crate) use syncs::Mark;
 pub(crate) use writeback::Writeback;
 
 use checkpoints::CheckpointState;
 use files::{Claim, OpenFiles};
 use holes::Holes;
-use syncs::Reached;
+use watches::Watches;
 
 /// How durable an appended batch is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -262,8 +262,6 @@ pub(crate) struct Inner<E: Env> {
     /// The log's identity in the journal, if there is one.
     pub place: Option<Rc<Place<E>>>,
     pub state: RefCell<State<E>>,
-    /// How many of the bytes put since opening are durable in the segments.
-    pub flushed: Watch,
     /// The state at the last checkpoint.
     pub checkpoint: Cell<CheckpointState>,
     /// The room for the next checkpoint in both slots.
@@ -289,63 +287,32 @@ pub(crate) struct State<E: Env> {
     pub config: Rc<LogConfig>,
     pub status: Status,
     pub start: Offset,
-    pub end: Offset,
+    /// Its end, and how durable its batches are.
+    pub progress: Progress,
+    pub watches: Watches,
     /// Never empty; the last one is active.
     pub segments: VecDeque<Rc<Segment<E>>>,
     pub epochs: Epochs,
     pub producers: Producers,
     /// Where offsets may be missing.
     pub holes: Holes,
-    /// It was compacted up to here: the first dirty offset.
-    pub cleaned: Offset,
-    /// A watch on the log end. Truncation replaces it, so that a new batch at an old offset does
-    /// not wake that offset's old waiters.
-    pub appended: Watch,
-    /// The written end, likewise.
-    pub written: Watch,
-    /// The synced end, likewise.
-    pub synced: Watch,
-    /// The positions from which the synced end is computed.
-    pub reached: Reached,
-    /// Bytes put since the log was opened. Cutting off a refused batch also counts.
-    pub put_bytes: u64,
-    /// Its value at the newest batch that the journal or a flush has made durable.
-    pub synced_bytes: u64,
+    pub compaction: compact::state::Compaction,
     pub queue: write_behind::WriteQueue<E>,
     /// One write at a time goes to the checkpoint's slots.
     pub slot_turns: Turns,
     /// Present while the log's flush runs or waits. Raised to 1 to take it out of its owner's line.
     pub syncing: Option<Watch>,
-    /// A flush was requested up to this many bytes.
-    pub sync_wanted: u64,
-    /// Appends are refused until this many bytes are flushed: the remains of a refused batch were
-    /// cut off, and must not come back.
-    pub stale_until: u64,
     /// The timer for `flush.ms`, if one runs. Closing the watch makes it ring.
     pub flush_timer: Option<Watch>,
     /// A task waits for its turn to write a checkpoint.
     pub checkpoint_waits: bool,
-    /// Rounds of compaction that have begun to rewrite segments.
-    pub rewrites: u64,
     /// A truncation is running, so appends are refused.
     pub truncating: bool,
-    /// A compaction is running.
-    pub compacting: bool,
     /// See [`Log::ending_transaction`].
     pub ends_transaction: bool,
     pub ages: ages::Ages,
-    /// See [`Log::hold_tombstones`].
-    pub tombstones_held: Offset,
-    /// Keys below this offset may have replaced older records. Above `cleaned` after an unfinished round.
-    pub rewritten_for: Offset,
-    /// The tombstones that the latest round has kept for a later one. A restart forgets them.
-    pub expiring: Expiring,
     /// The first damaged position of each segment that is known to have one, by its base offset.
     pub damage: BTreeMap<Offset, u64>,
-    /// Number of truncations. Data read while it changed may be gone.
-    pub truncations: u64,
-    /// Number of finished syncs and truncations.
-    pub rests: Watch,
     pub counters: Counters,
 }
 
@@ -463,7 +430,7 @@ impl<E: Env> Log<E> {
     ) -> Result<Appended, AppendError> {
         let mut guard = self.0.state.borrow_mut();
         let state = &mut *guard;
-        state.ready(&self.0.shared.disk, self.0.flushed.value())?;
+        state.ready(&self.0.shared.disk)?;
         let stamped = state.config.timestamp_type == TimestampType::LogAppendTime;
         let known = match admit(&state.producers)? {
             Admission::New => None,
@@ -471,7 +438,7 @@ impl<E: Env> Log<E> {
                 let time = if stamped { written.timestamp } else { Timestamp::NONE };
                 Some((written.base_offset, written.last_offset().plus(1), time))
             }
-            Admission::Nothing => Some((state.end, state.end, Timestamp::NONE)),
+            Admission::Nothing => Some((state.end(), state.end(), Timestamp::NONE)),
         };
         if let Some((base, end, log_append_time)) = known {
             return Ok(Appended { base, end, duplicate: true, log_append_time });
@@ -483,9 +450,9 @@ impl<E: Env> Log<E> {
         {
             return Err(AppendError::TooManyProducers);
         }
-        let base = state.end;
+        let base = state.end();
         let put = self.0.put(state, &[(batch, Stamp { base_offset: base, leader_epoch: epoch })]);
-        let end = state.end;
+        let end = state.end();
         drop(guard);
         self.0.on_put(put)?;
         let log_append_time = if stamped { batch.max_timestamp() } else { Timestamp::NONE };
@@ -504,31 +471,31 @@ impl<E: Env> Log<E> {
 
     /// Log end offset: the offset of the next record.
     pub fn end(&self) -> Offset {
-        self.0.state.borrow().end
+        self.0.state.borrow().end()
     }
 
     /// A watch on the log end. Closed on truncation, and when the log accepts no more appends.
     pub fn appended(&self) -> Watch {
-        self.0.state.borrow().appended.clone()
+        self.0.state.borrow().watches.end.clone()
     }
 
     /// A watch on the written end, likewise: records below it survive the process.
     pub fn written(&self) -> Watch {
-        self.0.state.borrow().written.clone()
+        self.0.state.borrow().watches.written.clone()
     }
 
     /// Closes the present watch on the written end. Its waiters no longer depend on the device, which may be stalled.
     pub fn abandon_written(&self) {
         let old = self.written();
         if !old.is_closed() {
-            self.0.state.borrow_mut().written = Watch::new(old.value());
+            self.0.state.borrow_mut().watches.written = Watch::new(old.value());
             old.close();
         }
     }
 
     /// A watch on the synced end, likewise: records below it survive power loss.
     pub fn synced(&self) -> Watch {
-        self.0.state.borrow().synced.clone()
+        self.0.state.borrow().watches.synced.clone()
     }
 
     /// The durability that this log's configuration requires before a batch counts as committed:
@@ -541,18 +508,18 @@ impl<E: Env> Log<E> {
     pub fn durable(&self) -> Watch {
         let state = self.0.state.borrow();
         match state.required() {
-            Durability::Synced => state.synced.clone(),
-            _ => state.written.clone(),
+            Durability::Synced => state.watches.synced.clone(),
+            _ => state.watches.written.clone(),
         }
     }
 
     /// Its value.
     pub fn durable_end(&self) -> Offset {
         let state = self.0.state.borrow();
-        Offset::new(match state.required() {
-            Durability::Synced => state.synced.value(),
-            Durability::Written => state.written.value(),
-        })
+        match state.required() {
+            Durability::Synced => state.progress.synced(),
+            Durability::Written => state.progress.written(),
+        }
     }
 
     /// The configuration in force.
@@ -580,7 +547,7 @@ impl<E: Env> Log<E> {
         // A log that never had a record has nothing to recover, and the disk keeps no room for its checkpoints.
         if self.required() != was && self.end() > Offset::ZERO {
             // Journaled batches may stand between loose ones, and no later batch will ask for a flush.
-            if self.0.state.borrow().reached.is_loose() {
+            if self.0.state.borrow().progress.is_loose() {
                 self.0.start_sync();
             }
             // After a crash, recovery then scans only batches of the new class.
@@ -667,7 +634,7 @@ impl<E: Env> Log<E> {
     pub async fn flush(&self) -> Result<(), Closed> {
         let (end, synced, loose) = {
             let state = self.0.state.borrow();
-            (state.end.value(), state.synced.clone(), state.reached.is_loose())
+            (state.end().value(), state.watches.synced.clone(), state.progress.is_loose())
         };
         if loose {
             self.0.start_sync();
@@ -743,61 +710,54 @@ impl<E: Env> State<E> {
         segments: VecDeque<Rc<Segment<E>>>,
         (epochs, producers): (Epochs, Producers),
         (holes, cleaned): (Holes, Offset),
+        bounds: &Bounds,
     ) -> State<E> {
         let active = segments.back().expect("a log has an active segment").base;
+        let progress = Progress::new(end, active, armed(bounds.mutant).is_some());
         State {
             config,
             status: Status::Open,
             start,
-            end,
+            watches: Watches::new(&progress),
+            progress,
             segments,
             epochs,
             producers,
             holes,
-            cleaned,
-            appended: Watch::new(end.value()),
-            written: Watch::new(end.value()),
-            synced: Watch::new(end.value()),
-            reached: Reached::all(end, active),
-            put_bytes: 0,
-            synced_bytes: 0,
+            compaction: compact::state::Compaction::new(cleaned, holes.below.min(end)),
             queue: Default::default(),
             slot_turns: Turns::default(),
             syncing: None,
-            sync_wanted: 0,
-            stale_until: 0,
             flush_timer: None,
             checkpoint_waits: false,
-            rewrites: 0,
             truncating: false,
-            compacting: false,
             ends_transaction: false,
             ages: ages::Ages::default(),
-            tombstones_held: Offset::MAX,
-            expiring: Expiring::NONE,
-            rewritten_for: holes.below.min(end),
             damage: BTreeMap::new(),
-            truncations: 0,
-            rests: Watch::new(0),
             counters: Counters::default(),
         }
     }
 
-    /// Checks that the log can accept batches now, with this many bytes flushed.
-    fn ready(&self, disk: &Disk, flushed: u64) -> Result<(), AppendError> {
+    /// Checks that the log can accept batches now.
+    fn ready(&self, disk: &Disk) -> Result<(), AppendError> {
         match self.status {
             Status::Failed => Err(AppendError::DiskFailed),
             Status::Closing | Status::Retired | Status::Closed => Err(AppendError::Closed),
             Status::Open if disk.has_failed() => Err(AppendError::DiskFailed),
             Status::Open if self.truncating => Err(AppendError::Truncating),
-            Status::Open if self.stale_until > flushed => Err(AppendError::NoSpace),
+            Status::Open if self.progress.has_remains() => Err(AppendError::NoSpace),
             Status::Open => self.queue.refusal.clone().map_or(Ok(()), Err),
         }
     }
 
     /// Records that a sync or a truncation has finished.
     fn on_rest(&self) {
-        self.rests.raise(self.rests.value() + 1);
+        self.watches.rests.raise(self.watches.rests.value() + 1);
+    }
+
+    /// The offset of the next record.
+    pub fn end(&self) -> Offset {
+        self.progress.end()
     }
 
     /// The segment that is appended to.
@@ -833,7 +793,7 @@ impl<E: Env> State<E> {
         // One roll at a time: a client whose timestamps roll the log with each batch must not use
         // up a descriptor per batch.
         let old = ages
-            && !self.has_rolled()
+            && !self.progress.has_rolled()
             && active.first_timestamp.get().is_some_and(|first| {
                 latest.millis_since(first) > self.config.segment_ms_of(active.base, first)
             });

@@ -16,8 +16,8 @@ use super::frame::Kind;
 use super::parts::{Parts, wait_for_change};
 use super::wal::Wal;
 use crate::env::{Env, File, patiently};
-use crate::log::Mark;
 use crate::mutants::{Mutant, StoreMutant, is_active};
+use crate::progress::Mark;
 
 /// A part is freed when its first frame is so old.
 const LIVE_MAX: Duration = Duration::from_secs(15);

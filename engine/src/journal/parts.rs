@@ -23,7 +23,7 @@ use super::wal::Wal;
 use crate::disk::ROOMY_BYTES;
 use crate::env::memory::{HUGE_PAGE_BYTES, Pages};
 use crate::env::{Env, File, Open, Slice, Trouble};
-use crate::log::Mark;
+use crate::progress::Mark;
 use crate::time::Instant;
 
 /// Free parts lose frames of this age.

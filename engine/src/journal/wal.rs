@@ -19,9 +19,9 @@ use crate::env::memory::{Arena, Pages};
 use crate::env::{BLOCK_ALIGN, Env, File, Queue};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
-use crate::log::Mark;
 use crate::mutants::{Mutant, StoreMutant, armed, is_active};
 use crate::prefetch;
+use crate::progress::Mark;
 use crate::usage::Usage;
 use crate::wait::{Gate, Watch};
 

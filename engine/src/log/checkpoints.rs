@@ -42,12 +42,13 @@ impl<E: Env> Inner<E> {
             self.checkpoint.get().slot_bytes.map(|has| blocks(needed).saturating_sub(blocks(has)));
         let files = self.checkpoint.get().slot_bytes.iter().filter(|has| **has == 0).count();
         let all = (lacking.iter().sum(), files as u64);
-        self.promise.set(if state.end > Offset::ZERO { all } else { (0, 0) });
+        self.promise.set(if state.end() > Offset::ZERO { all } else { (0, 0) });
     }
 
     /// A log that never had a record keeps no room. Its first checkpoints leave the reserve alone, like records.
     pub(super) async fn ensure_room_for_checkpoints(&self) -> io::Result<()> {
-        if self.state.borrow().end > Offset::ZERO || !self.checkpoint.get().slot_bytes.contains(&0)
+        if self.state.borrow().end() > Offset::ZERO
+            || !self.checkpoint.get().slot_bytes.contains(&0)
         {
             return Ok(());
         }
@@ -72,10 +73,14 @@ impl<E: Env> Inner<E> {
         });
     }
 
-    /// Whether a checkpoint is due after this many bytes have been put.
-    pub(super) fn checkpoint_due(&self, put_bytes: u64) -> bool {
-        let since = put_bytes as i64 - self.checkpoint.get().put_bytes;
-        since >= self.shared.bounds.checkpoint_bytes as i64
+    /// The bytes that a recovery would scan.
+    fn bytes_since_checkpoint(&self) -> u64 {
+        let appended = self.state.borrow().progress.appended().value();
+        appended.saturating_add_signed(-self.checkpoint.get().put_bytes)
+    }
+
+    pub(super) fn is_checkpoint_due(&self) -> bool {
+        self.bytes_since_checkpoint() >= self.shared.bounds.checkpoint_bytes
             && self.checkpoint_turns.is_free()
             && !self.is_checkpoint_held()
     }
@@ -84,10 +89,11 @@ impl<E: Env> Inner<E> {
     /// rebuilds the producers from a checkpoint below its cut, and without one from the whole log.
     pub(super) fn is_checkpoint_held(&self) -> bool {
         let (newest, committed) = (self.checkpoint.get(), self.committed.get());
-        let since = self.state.borrow().put_bytes as i64 - newest.put_bytes;
         let held_bytes = HELD_INTERVALS_MAX.saturating_mul(self.shared.bounds.checkpoint_bytes);
         // Nobody tells the high watermark of a log without replicas.
-        committed > Offset::ZERO && newest.end > committed && since.unsigned_abs() < held_bytes
+        committed > Offset::ZERO
+            && newest.end > committed
+            && self.bytes_since_checkpoint() < held_bytes
     }
 
     /// Writes a checkpoint of everything appended so far, for recovery to start from. Waits for its
@@ -115,7 +121,7 @@ impl<E: Env> Inner<E> {
         {
             let mut state = self.state.borrow_mut();
             // The log may have been truncated since the caller chose the start.
-            state.start = state.start.max(to.min(state.end));
+            state.start = state.start.max(to.min(state.end()));
             let start = state.start;
             state.epochs.delete_before(start);
             state.producers.delete_before(start);
@@ -152,18 +158,19 @@ impl<E: Env> Inner<E> {
                 return Err(io::Error::other("the log ended before its checkpoint"));
             }
             let snapshot = self.snapshot(&state, before.sequence + 1);
-            (snapshot, state.synced.clone(), state.put_bytes)
+            (snapshot, state.watches.synced.clone(), state.progress.appended().value())
         };
         if !self.shared.bounds.has(Mutant::CheckpointEarly) {
             // The segments that a checkpoint covers may be removed, so none may have a write left.
             self.write_out_unless_full().await?;
             let gone = |_| io::Error::other("the log was truncated before its checkpoint");
-            if self.state.borrow().reached.is_loose() {
+            if self.state.borrow().progress.is_loose() {
                 self.start_sync();
             }
             self.hurry_sync();
             // Recovery takes the checkpoint's segment for durably named. An empty one has no offset to wait for.
-            if self.state.borrow().has_rolled() && checkpoint.segment == checkpoint.offset {
+            if self.state.borrow().progress.has_rolled() && checkpoint.segment == checkpoint.offset
+            {
                 self.sync_names().await.inspect_err(|error| self.on_checkpoint_error(error))?;
             }
             synced.reach(checkpoint.offset).await.map_err(gone)?;
@@ -221,14 +228,14 @@ impl<E: Env> Inner<E> {
             log_start: state.start.value(),
             segment: active.base.value(),
             position: active.size.get(),
-            offset: state.end.value(),
+            offset: state.end().value(),
             first_timestamp: active.first_timestamp.get().map(|at| at.0),
             epochs: state.epochs.stored(),
             cut: false,
             holes_below: state.holes.below.value(),
-            cleaned: state.cleaned.value(),
+            cleaned: state.compaction.cleaned.value(),
             producers,
-            committed: self.committed.get().min(state.end).value(),
+            committed: self.committed.get().min(state.end()).value(),
         }
     }
 

@@ -26,6 +26,7 @@ use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
 
 pub(super) mod output;
+pub(super) mod state;
 mod transactions;
 
 use output::Output;
@@ -172,7 +173,7 @@ impl<E: Env> Log<E> {
             && config.min_compaction_lag_ms == 0
             && dirty_bytes
                 > allowed.min(config.segment_bytes.saturating_mul(2)).max(DIRTY_BYTES_MIN)
-            && Survey { from, to: state.end, clean_bytes, dirty_bytes, overdue: false }
+            && Survey { from, to: state.end(), clean_bytes, dirty_bytes, overdue: false }
                 .is_worth_it(config)
     }
 
@@ -180,7 +181,7 @@ impl<E: Env> Log<E> {
     /// which on a full disk is never. Does nothing while `bound` keeps a round from the segments before.
     pub fn roll_if_overgrown(&self, bound: Offset) {
         let state = self.0.state.borrow();
-        let is_next = state.active().base <= bound && !state.has_rolled();
+        let is_next = state.active().base <= bound && !state.progress.has_rolled();
         drop(state);
         if is_next && self.is_overgrown() {
             self.0.roll_if_quiet(self.end());
@@ -190,20 +191,20 @@ impl<E: Env> Log<E> {
     /// Makes the next rounds keep tombstones and markers `from` an offset on, even beyond their horizon;
     /// [`Offset::MAX`] ends that. Another replica may have their records, and would serve those for good.
     pub fn hold_tombstones(&self, from: Offset) {
-        self.0.state.borrow_mut().tombstones_held = from;
+        self.0.state.borrow_mut().compaction.tombstones_held = from;
     }
 
     /// The log takes batches that another replica has compacted, with keys from anywhere below `bound`. It keeps its
     /// tombstones and markers until it has compacted that far itself, as after an unfinished round.
     pub fn on_compacted_copy(&self, bound: Offset) {
         let mut state = self.0.state.borrow_mut();
-        state.rewritten_for = state.rewritten_for.max(bound);
+        state.compaction.rewritten_for = state.compaction.rewritten_for.max(bound);
     }
 
     /// First offset that was not compacted yet; the log start at the least.
     pub fn cleaned(&self) -> Offset {
         let state = self.0.state.borrow();
-        state.cleaned.max(state.start)
+        state.compaction.cleaned.max(state.start)
     }
 }
 
@@ -227,14 +228,14 @@ pub(super) struct Claim<'a, E: Env>(&'a Inner<E>);
 
 impl<E: Env> Drop for Claim<'_, E> {
     fn drop(&mut self) {
-        self.0.state.borrow_mut().compacting = false;
+        self.0.state.borrow_mut().compaction.is_running = false;
     }
 }
 
 impl<E: Env> Inner<E> {
     pub(super) fn claim_compaction(&self) -> Option<Claim<'_, E>> {
         let mut state = self.state.borrow_mut();
-        (!std::mem::replace(&mut state.compacting, true)).then(|| Claim(self))
+        (!std::mem::replace(&mut state.compaction.is_running, true)).then(|| Claim(self))
     }
 
     /// Looks at the finished segments.
@@ -245,14 +246,16 @@ impl<E: Env> Inner<E> {
             let all = &state.segments;
             let mut count = all.iter().take_while(|segment| segment.finished.get()).count();
             let mut ends: Vec<Offset> = all.iter().skip(1).map(|next| next.base).collect();
-            if self.shared.bounds.has(Mutant::CleanActive) && state.written.value() > 0 {
+            if self.shared.bounds.has(Mutant::CleanActive)
+                && state.progress.written() > Offset::ZERO
+            {
                 count += usize::from(count + 1 == all.len());
-                ends.push(Offset::new(state.written.value()));
+                ends.push(state.progress.written());
             }
             let segments: Vec<_> = all.iter().take(count).cloned().collect();
-            (segments, ends, state.config.clone(), state.cleaned)
+            (segments, ends, state.config.clone(), state.compaction.cleaned)
         };
-        let tombstones_held = match &*self.state.borrow() {
+        let tombstones_held = match &self.state.borrow().compaction {
             // An unfinished round has removed records for keys that other replicas have not reached. They still need the markers.
             it if it.rewritten_for > cleaned && it.tombstones_held != Offset::MAX => Offset::ZERO,
             it => it.tombstones_held,
@@ -334,7 +337,11 @@ impl<E: Env> Round<'_, E> {
     fn has_expired(&self, surveyed: Survey, bound: Offset) -> bool {
         let is_free = self.tombstones_held >= surveyed.from && surveyed.to <= bound;
         is_free
-            && self.log.state.borrow().expiring.is_worth_it(surveyed, self.now, &self.config)
+            && self.log.state.borrow().compaction.expiring.is_worth_it(
+                surveyed,
+                self.now,
+                &self.config,
+            )
             && self.extents.iter().any(|extent| extent.end == surveyed.to)
     }
 
@@ -360,7 +367,7 @@ impl<E: Env> Round<'_, E> {
     ) -> Result<Compacted, CompactError> {
         self.done.dirty_bytes = dirty.dirty_bytes;
         // A round that fails is not tried again for them.
-        self.log.state.borrow_mut().expiring = Expiring::NONE;
+        self.log.state.borrow_mut().compaction.expiring = Expiring::NONE;
         let secret = [self.log.env.random(), self.log.env.random()];
         let aborts = self.aborts(&mut dirty, cleaner.dedupe_bytes).await;
         let aborts = aborts.map_err(|error| self.read_failure(error))?;
@@ -389,8 +396,8 @@ impl<E: Env> Round<'_, E> {
         admitted.map_err(|error| self.log.why_no_checkpoint(error))?;
         {
             let mut state = self.log.state.borrow_mut();
-            state.rewrites += 1;
-            state.rewritten_for = state.rewritten_for.max(map.known_to());
+            state.compaction.rewrites += 1;
+            state.compaction.rewritten_for = state.compaction.rewritten_for.max(map.known_to());
         }
         let mut lacked_space = false;
         for group in groups(&self.extents, map.known_to(), segment_bytes) {
@@ -408,8 +415,8 @@ impl<E: Env> Round<'_, E> {
         if self.log.truncations() != self.truncations {
             return Err(CompactError::Interrupted);
         }
-        self.log.state.borrow_mut().cleaned = map.known_to();
-        self.log.state.borrow_mut().expiring = self.expiring;
+        self.log.state.borrow_mut().compaction.cleaned = map.known_to();
+        self.log.state.borrow_mut().compaction.expiring = self.expiring;
         // If this checkpoint is lost, the next round begins where this one did.
         if let Err(error) = self.log.write_checkpoint_next().await {
             tracing::warn!(dir = %self.log.dir.display(), %error, "no checkpoint was written");

@@ -114,7 +114,7 @@ impl<E: Env> Moving<E> {
         let (segments, end): (Vec<_>, _) = {
             let state = inner.state.borrow();
             let note = |it: &Rc<Segment<E>>| (it.base, it.size.get(), Rc::downgrade(it));
-            (state.segments.iter().map(note).collect(), state.end)
+            (state.segments.iter().map(note).collect(), state.end())
         };
         let is_cut =
             std::mem::replace(&mut self.truncations, inner.truncations()) != self.truncations;

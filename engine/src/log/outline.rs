@@ -29,7 +29,7 @@ impl<E: Env> Log<E> {
     pub fn outline(&self, from: Offset) -> Vec<Outline> {
         let state = self.0.state.borrow();
         let first = state.segments.partition_point(|it| it.base <= from).saturating_sub(1);
-        let ends = state.segments.range(first + 1..).map(|next| next.base).chain([state.end]);
+        let ends = state.segments.range(first + 1..).map(|next| next.base).chain([state.end()]);
         let segments = state.segments.range(first..).zip(ends);
         segments.map(|(it, end)| Outline::new(it.base..end, it.size.get())).collect()
     }

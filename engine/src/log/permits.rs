@@ -32,7 +32,7 @@ impl<E: Env> Inner<E> {
     pub(super) async fn permit(&self, work: Work) -> Option<Permit<u64>> {
         let group = self.state.borrow().config.owner;
         let ended = async {
-            let _ = self.flushed.reach(u64::MAX).await;
+            let _ = self.flushed().reach(u64::MAX).await;
             None
         };
         or(async { Some(self.shared.permits[work as usize].acquire(group).await) }, ended).await

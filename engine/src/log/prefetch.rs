@@ -27,11 +27,8 @@ impl<E: Env> Log<E> {
         match depth {
             1 => {
                 value(state.active());
-                state.synced.prefetch();
                 if appends {
-                    [&state.appended, &state.written, &state.queue.stored, &log.flushed]
-                        .iter()
-                        .for_each(|watch| watch.prefetch());
+                    state.watches.end.prefetch();
                     state.epochs.entries().last().into_iter().for_each(value);
                     log.place.iter().for_each(|place| counted(Rc::as_ptr(place)));
                     state.producers.prefetch(false);
@@ -62,8 +59,8 @@ impl<E: Env> Inner<E> {
         let (state, observer) = (self.state.borrow(), self.observer.borrow());
         if depth == 0 {
             value(state.active());
-            state.written.prefetch();
-            state.synced.prefetch();
+            state.watches.written.prefetch();
+            state.watches.synced.prefetch();
             observer.iter().for_each(|it| bytes(it.as_ptr().cast(), OBSERVER_BYTES));
         } else {
             value(&state.active().base);

@@ -150,7 +150,7 @@ impl<E: Env> Log<E> {
 
 impl<E: Env> Inner<E> {
     async fn read(&self, from: Offset, limit: Limit) -> Result<Chunk, ReadError> {
-        let changes = (self.truncations(), self.state.borrow().rewrites);
+        let changes = (self.truncations(), self.state.borrow().compaction.rewrites);
         let mut chunk = Chunk { changes, ..Chunk::empty(from) };
         let mut after = None;
         // The segment that holds `from`, or the next one if it has nothing left.

@@ -280,7 +280,14 @@ impl<E: Env> Log<E> {
         }
         let known = (epochs, producers);
         let compaction = (holes, cleaned.min(end));
-        let state = State::opened(config.clone(), (start, end), segments, known, compaction);
+        let state = State::opened(
+            config.clone(),
+            (start, end),
+            segments,
+            known,
+            compaction,
+            &shared.bounds,
+        );
         let log = Log(Rc::new_cyclic(|me: &Weak<Inner<E>>| Inner {
             env: env.clone(),
             dir: dir.to_owned(),
@@ -288,7 +295,6 @@ impl<E: Env> Log<E> {
             shared: shared.clone(),
             place: name.map(|name| Rc::new(Place::new(name, me.clone()))),
             state: state.into(),
-            flushed: Watch::new(0),
             checkpoint: checkpoint.into(),
             committed: committed.into(),
             promise: Promise::new(&shared.disk),

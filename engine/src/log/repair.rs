@@ -271,7 +271,7 @@ impl<E: Env> Inner<E> {
             if self.state.borrow().status != super::Status::Open || !self.has_segment(segment) {
                 break;
             }
-            let (end, active) = (self.state.borrow().end, self.state.borrow().active().base);
+            let (end, active) = (self.state.borrow().end(), self.state.borrow().active().base);
             if active == segment.base {
                 self.roll_if_quiet(end);
             }

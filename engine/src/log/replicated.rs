@@ -58,10 +58,10 @@ impl<E: Env> Log<E> {
     pub fn append_replicated(&self, batches: &[Checked<'_>]) -> Result<Offset, ReplicateError> {
         let mut guard = self.0.state.borrow_mut();
         let state = &mut *guard;
-        state.ready(&self.0.shared.disk, self.0.flushed.value())?;
+        state.ready(&self.0.shared.disk)?;
         let entries = state.epochs.entries();
         let mut expected = Expected {
-            end: state.end,
+            end: state.end(),
             holes: state.holes,
             latest: entries.last().map(|last| last.epoch),
             epochs: entries.len(),
@@ -77,7 +77,7 @@ impl<E: Env> Log<E> {
         state.ends_transaction = state.config.holds_decisions;
         let put = self.0.put(state, &batches);
         state.ends_transaction = false;
-        let end = state.end;
+        let end = state.end();
         drop(guard);
         self.0.on_put(put)?;
         // A producer may wait for it at the leader.

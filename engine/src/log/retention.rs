@@ -194,7 +194,7 @@ impl<E: Env> Inner<E> {
         let (segments, end, config) = {
             let state = self.state.borrow();
             let segments: Vec<_> = state.segments.iter().cloned().collect();
-            (segments, state.end, state.config.clone())
+            (segments, state.end(), state.config.clone())
         };
         if !config.deletes {
             // A log that is only compacted, or has no policy, deletes nothing by age or size.
@@ -261,7 +261,7 @@ impl<E: Env> Inner<E> {
     pub(super) fn roll_if_quiet(&self, end: Offset) -> bool {
         let rolled = {
             let mut state = self.state.borrow_mut();
-            if state.status != Status::Open || state.end != end || state.truncating {
+            if state.status != Status::Open || state.end() != end || state.truncating {
                 return false;
             }
             self.roll(&mut state)

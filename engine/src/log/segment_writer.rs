@@ -1,5 +1,5 @@
 //! The task that brings a log's batches from the cache to its segments: in order, one step at a time. It runs
-//! while there are [requested](super::write_behind::WriteQueue) bytes.
+//! while there are [requested](crate::progress) bytes.
 
 use std::io;
 use std::ops::Range;
@@ -14,6 +14,7 @@ use super::{AppendError, Durability, Inner, Mutant, Status};
 use crate::disk::blocks_added;
 use crate::env::{BLOCK_ALIGN, Env, File, Open, Trouble, is_unreadable};
 use crate::ids::Offset;
+use crate::progress::Progress;
 use crate::segment::output::Output;
 use crate::segment::tail::Write;
 use crate::segment::{Segment, log_path};
@@ -27,8 +28,9 @@ const REPAIR_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The writer. A retired log has one too, while that works: the journal has acknowledged its batches, and its
 /// directory may be opened again.
 pub(super) async fn run<E: Env>(log: Rc<Inner<E>>) {
-    let stored = log.state.borrow().queue.stored.clone();
-    while stored.value() < log.state.borrow().queue.requested {
+    let stored = log.state.borrow().watches.stored.clone();
+    let has_work = |progress: &Progress| progress.stored() < progress.requested();
+    while has_work(&log.state.borrow().progress) {
         if let Err(error) = log.write_next_patiently().await {
             log.fail("writing", &error);
             stored.close();
@@ -76,8 +78,8 @@ impl<E: Env> Inner<E> {
     /// Waits for a turn among the background writes, unless a task waits for this one.
     async fn permit_to_write(&self) -> Option<Turn> {
         let (awaited, next) = {
-            let queue = &self.state.borrow().queue;
-            (queue.awaited.clone(), queue.stored.value() + 1)
+            let state = self.state.borrow();
+            (state.watches.awaited.clone(), state.progress.stored().value() + 1)
         };
         let is_awaited = async {
             let _ = awaited.reach(next).await;
@@ -101,7 +103,7 @@ impl<E: Env> Inner<E> {
             drop(output);
             segment.close();
             self.shared.disk.look_again();
-            self.on_stored(1, Offset::ZERO);
+            self.on_file_changed();
             return Ok(());
         }
         let write = segment.tail.borrow().next_write();
@@ -111,7 +113,7 @@ impl<E: Env> Inner<E> {
             segment.allocated.set(size);
             segment.wants_trim.set(false);
             segment.dirty.set(true);
-            self.on_stored(1, Offset::ZERO);
+            self.on_file_changed();
             return Ok(());
         };
         self.write_batches(&segment, &output, write).await
@@ -162,7 +164,7 @@ impl<E: Env> Inner<E> {
         let len = range.end - range.start;
         {
             let state = &mut *self.state.borrow_mut();
-            self.request(state, state.queue.stored.value() + len);
+            self.request(state, state.progress.stored().plus(len));
         }
         if self.shared.bounds.has(Mutant::AnswerUnwritten) {
             self.on_stored(0, end);
@@ -180,7 +182,7 @@ impl<E: Env> Inner<E> {
             match state.required() {
                 Durability::Written => output.file.begin_write_back(WRITE_BACK_BYTES),
                 // A flush follows at once.
-                Durability::Synced if state.reached.is_loose() => {}
+                Durability::Synced if state.progress.is_loose() => {}
                 Durability::Synced => {
                     output.file.begin_write_back(self.staggered(WRITE_BACK_SYNCED_BYTES));
                 }
@@ -224,16 +226,22 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// The files have `bytes` more, and all batches below `end`.
-    fn on_stored(&self, bytes: u64, end: Offset) {
+    /// A file has been created or trimmed.
+    fn on_file_changed(&self) {
+        self.on_stored(1, Offset::ZERO);
+    }
+
+    /// The files have `len` more bytes, and all batches below `end`.
+    fn on_stored(&self, len: u64, end: Offset) {
         let mut state = self.state.borrow_mut();
-        let stored = state.queue.stored.value() + bytes;
+        let counts = state.status.is_at_work() && !self.shared.disk.has_failed();
+        let stored = state.progress.stored().plus(len);
         state.queue.refusal = None;
         self.request(&mut state, stored);
-        state.queue.stored.raise(stored);
-        if state.status.is_at_work() && !self.shared.disk.has_failed() {
-            state.written.raise(end.value());
-            drop(state);
+        state.progress.on_stored(len, if counts { end } else { Offset::ZERO });
+        state.watches.show_stored(&state.progress);
+        drop(state);
+        if counts {
             self.on_written();
         }
     }

@@ -11,105 +11,23 @@ use futures_lite::future::{or, poll_once};
 use super::permits::Work;
 use super::{AppendError, Durability, Inner, Mutant, State};
 use crate::env::{Env, File, Queue};
-use crate::ids::Offset;
 use crate::mutants::{StoreMutant, is_active};
+use crate::progress::{Mark, Progress};
 use crate::segment::Segment;
 use crate::wait::{Permit, Watch};
 
-/// How far a log has become durable, in which way. All are exclusive end offsets.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Reached {
-    /// Durable in the segments.
-    flushed: u64,
-    /// Durable in the journal, except for the loose batches.
-    journaled: u64,
-    /// A *loose* batch is in neither. All of them lie between these two.
-    loose_from: u64,
-    loose: u64,
-    /// Base offset of the newest segment whose name is durable.
-    named: Offset,
-}
-
-impl Reached {
-    /// Everything up to `end`, in segments of which `active` is the last.
-    pub fn all(end: Offset, active: Offset) -> Reached {
-        Reached { flushed: end.value(), journaled: 0, loose_from: 0, loose: 0, named: active }
-    }
-
-    /// Batches were put that the journal does not take.
-    pub fn on_loose(&mut self, base: Offset, end: Offset) {
-        if !self.is_loose() {
-            self.loose_from = base.value();
-        }
-        self.loose = end.value();
-    }
-
-    /// Whether there is something that only a flush of the segments can make durable.
-    pub fn is_loose(&self) -> bool {
-        self.loose > self.flushed
-    }
-}
-
-/// A log's position at one moment.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark {
-    /// The log end.
-    end: u64,
-    /// Bytes that had been put.
-    bytes: u64,
-    /// Number of truncations.
-    truncations: u64,
-    /// The segment that was appended to.
-    active: Offset,
-}
-
-impl Mark {
-    pub(super) fn end(self) -> u64 {
-        self.end
-    }
-
-    pub(super) fn bytes(self) -> u64 {
-        self.bytes
-    }
-}
-
 impl<E: Env> State<E> {
-    /// The mark after putting `len` more bytes that end at `end`.
-    pub(super) fn mark_after(&self, end: Offset, len: usize) -> Mark {
-        Mark {
-            end: end.value(),
-            bytes: self.put_bytes + len as u64,
-            truncations: self.truncations,
-            active: self.active().base,
-        }
-    }
-
     fn end_sync(&mut self) {
         self.syncing = None;
         self.on_rest();
     }
 
-    /// The synced end.
-    fn synced_end(&self) -> u64 {
-        let Reached { flushed, journaled, loose_from, loose, named } = self.reached;
-        let reached =
-            flushed.max(if loose > flushed { journaled.min(loose_from) } else { journaled });
-        // A segment whose name may be lost counts for nothing.
-        let unnamed = self.segments.iter().rev().take_while(|segment| segment.base > named).last();
-        unnamed.map_or(reached, |segment| reached.min(segment.base.value()))
-    }
-
-    /// Whether a segment has got a successor and is not finished, or has a name that may be lost.
-    pub(super) fn has_rolled(&self) -> bool {
-        self.active().base > self.reached.named
-    }
-
     /// Whether the settings ask for a flush now.
-    fn is_flush_due(&self, flushed_bytes: u64, unflushed_bytes_max: u64) -> bool {
-        let behind = self.end.value().saturating_sub(self.synced.value());
-        let loose = self.reached.is_loose();
-        let much = self.put_bytes - flushed_bytes > unflushed_bytes_max;
-        self.has_rolled() || (loose && (behind >= self.config.flush_messages || much))
+    fn is_flush_due(&self, unflushed_bytes_max: u64) -> bool {
+        let progress = &self.progress;
+        let is_behind = progress.end().since(progress.synced()) >= self.config.flush_messages
+            || progress.unflushed_bytes() > unflushed_bytes_max;
+        progress.has_rolled() || progress.is_loose() && is_behind
     }
 }
 
@@ -119,7 +37,7 @@ impl<E: Env> Inner<E> {
         let (due, timer) = {
             let mut state = self.state.borrow_mut();
             let due = self.is_due(&state);
-            let loose = state.reached.is_loose();
+            let loose = state.progress.is_loose();
             let timer = match state.config.flush_ms {
                 Some(ms) if loose && !due && state.flush_timer.is_none() => Some((
                     Duration::from_millis(ms),
@@ -133,7 +51,7 @@ impl<E: Env> Inner<E> {
             self.start_sync();
         }
         if let Some((after, changed)) = timer {
-            let (env, log, flushed) = (self.env.clone(), self.me.clone(), self.flushed.clone());
+            let (env, log, flushed) = (self.env.clone(), self.me.clone(), self.flushed());
             self.env.spawn(Queue::Background, async move {
                 // The watch is closed when the log ends. `flush.ms` may be years.
                 let ended = async { _ = or(flushed.reach(u64::MAX), changed.reach(1)).await };
@@ -147,17 +65,17 @@ impl<E: Env> Inner<E> {
     }
 
     fn is_due(&self, state: &State<E>) -> bool {
-        state.is_flush_due(self.flushed.value(), self.shared.bounds.unflushed_bytes_max)
+        state.is_flush_due(self.shared.bounds.unflushed_bytes_max)
     }
 
     /// Ensures that everything put so far gets flushed.
     pub(super) fn start_sync(&self) {
         let mut state = self.state.borrow_mut();
-        let all = state.put_bytes <= self.flushed.value() && !state.has_rolled();
-        if !state.status.is_at_work() || all {
+        let is_flushed = state.progress.unflushed_bytes() == 0 && !state.progress.has_rolled();
+        if !state.status.is_at_work() || is_flushed {
             return;
         }
-        state.sync_wanted = state.put_bytes;
+        state.progress.on_flush_wanted();
         if state.syncing.is_none() {
             state.syncing = Some(Watch::new(0));
             drop(state);
@@ -188,10 +106,10 @@ impl<E: Env> Inner<E> {
     /// Begins to flush everything that was put; the watch reaches the number then, and is closed when
     /// the log ends.
     pub(crate) fn flush_soon(&self) -> (Watch, u64) {
-        let put = self.state.borrow().put_bytes;
+        let put = self.mark().position().value();
         self.start_sync();
         self.hurry_sync();
-        (self.flushed.clone(), put)
+        (self.flushed(), put)
     }
 
     /// Waits until everything that was put is durable in the segments.
@@ -202,22 +120,26 @@ impl<E: Env> Inner<E> {
         self.ensure_works()
     }
 
-    /// The log's current position.
+    /// The watch on the flushed position. It is closed when the log ends.
+    pub(super) fn flushed(&self) -> Watch {
+        self.state.borrow().watches.flushed.clone()
+    }
+
+    /// The log's present end.
     pub(crate) fn mark(&self) -> Mark {
-        let state = self.state.borrow();
-        state.mark_after(state.end, 0)
+        self.state.borrow().progress.mark()
     }
 
     /// Everything up to a mark is durable in the journal.
     pub(crate) fn on_journaled(&self, mark: Mark) {
-        self.on_reached(mark, |reached| reached.journaled = reached.journaled.max(mark.end));
+        self.on_synced(|progress| progress.on_journaled(mark));
     }
 
     /// The buffered journal has everything up to a mark that did not survive the process before.
     pub(crate) fn on_buffered(&self, mark: Mark) {
-        let state = self.state.borrow();
-        if state.status.is_at_work() && mark.truncations == state.truncations {
-            state.written.raise(mark.end);
+        let mut state = self.state.borrow_mut();
+        if state.progress.on_buffered(mark) {
+            state.watches.written.raise(state.progress.written().value());
             drop(state);
             self.on_written();
         }
@@ -232,38 +154,31 @@ impl<E: Env> Inner<E> {
 
     /// Whether everything up to a mark is durable in the segments.
     pub(crate) fn has_flushed(&self, mark: Mark) -> bool {
-        self.flushed.value() >= mark.bytes
+        self.state.borrow().progress.flushed() >= mark.position()
     }
 
     /// Everything up to a mark is durable in the segments, and so are their names.
     pub(crate) fn on_flushed(&self, mark: Mark) {
-        self.on_reached(mark, |reached| {
-            reached.flushed = reached.flushed.max(mark.end);
-            reached.named = reached.named.max(mark.active);
-        });
-        {
-            // A flush of the whole volume has not looked at the segment.
-            let state = self.state.borrow();
-            state.active().dirty.update(|dirty| dirty && mark.bytes < state.put_bytes);
-        }
-        self.release_bulk(mark.bytes);
-        self.flushed.raise(mark.bytes);
+        self.on_synced(|progress| progress.on_flushed(mark));
+        self.release_bulk(mark.position());
+        let state = self.state.borrow();
+        // A flush of the whole volume has not looked at the segment.
+        state.active().dirty.update(|dirty| dirty && mark.position() < state.progress.appended());
+        state.watches.flushed.raise(state.progress.flushed().value());
     }
 
-    fn on_reached(&self, mark: Mark, note: impl FnOnce(&mut Reached)) {
+    /// Applies an event that may raise the synced end, and that says whether it counts.
+    fn on_synced(&self, event: impl FnOnce(&mut Progress) -> bool) {
         let mut state = self.state.borrow_mut();
-        if !state.status.is_at_work() || mark.truncations != state.truncations {
+        let before = state.progress.synced();
+        if !event(&mut state.progress) {
             return;
         }
-        note(&mut state.reached);
-        state.synced_bytes = state.synced_bytes.max(mark.bytes);
-        let (before, end) = (state.synced.value(), state.synced_end());
-        // A replay of the journal also makes up for a kill.
-        state.written.raise(end);
-        state.synced.raise(end);
+        state.watches.show_durable(&state.progress);
         self.note_change();
+        let has_risen = state.progress.synced() > before;
         drop(state);
-        if end > before {
+        if has_risen {
             self.tell_observer();
         }
     }
@@ -280,8 +195,8 @@ impl<E: Env> Inner<E> {
             let old =
                 state.segments.iter().rev().take_while(|s| s.dirty.get() || !s.finished.get());
             (
-                old.filter(|it| it.base <= mark.active).cloned().collect::<Vec<_>>(),
-                state.has_rolled(),
+                old.filter(|it| it.base <= mark.segment()).cloned().collect::<Vec<_>>(),
+                state.progress.has_rolled(),
             )
         };
         // A segment stays dirty for the batches that are still on their way to its file.
@@ -294,7 +209,7 @@ impl<E: Env> Inner<E> {
         // The next step may wait for a descriptor that a log in the line holds until it is flushed.
         drop(permit);
         let ended =
-            Vec::from_iter(segments.into_iter().filter(|segment| segment.base < mark.active));
+            Vec::from_iter(segments.into_iter().filter(|segment| segment.base < mark.segment()));
         // Now: syncing the names waits for a descriptor, and these files may hold the last ones.
         ended.iter().for_each(|segment| segment.close());
         if rolled {
@@ -351,7 +266,7 @@ async fn sync<E: Env>(log: Rc<Inner<E>>, _counted: Rc<()>) {
         log.on_flushed(mark);
         log.finish(finished).await;
         let state = log.state.borrow();
-        is_due = log.flushed.value() < state.sync_wanted || log.is_due(&state);
+        is_due = state.progress.is_flush_wanted() || log.is_due(&state);
     }
     log.state.borrow_mut().end_sync();
     // Batches that were put meanwhile and are not due yet wait for their timer.

@@ -173,7 +173,7 @@ impl<E: Env> Inner<E> {
             let state = self.state.borrow();
             let after =
                 state.segments.get(state.segments.partition_point(|s| s.base <= segment.base));
-            (state.start, after.map_or(state.end, |after| after.base))
+            (state.start, after.map_or(state.end(), |after| after.base))
         };
         if segment.finished.get() && !exact && start <= segment.base && next <= bound {
             return Ok(self.max_timestamp(segment).await?.1);

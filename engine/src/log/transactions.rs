@@ -100,8 +100,8 @@ impl<E: Env> Log<E> {
         let (state, (truncations, rewrites)) = (self.0.state.borrow(), chunk.changes);
         // One round removes the records, the next gives their marker a horizon, and a third removes it.
         state.start > chunk.next
-            || state.truncations != truncations
-            || state.rewrites >= rewrites + 2
+            || state.progress.truncations() != truncations
+            || state.compaction.rewrites >= rewrites + 2
     }
 }
 

@@ -25,7 +25,6 @@ use std::io;
 use std::rc::Rc;
 
 use super::holes::Holes;
-use super::syncs::Reached;
 use super::{Inner, Log, Mutant, Prefix, ReadError, State, Status};
 use crate::checkpoint::Checkpoint;
 use crate::env::{Env, File, Queue};
@@ -128,7 +127,7 @@ impl<E: Env> State<E> {
 impl<E: Env> Inner<E> {
     /// Number of truncations so far.
     pub(super) fn truncations(&self) -> u64 {
-        self.state.borrow().truncations
+        self.state.borrow().progress.truncations()
     }
 
     /// Waits until no other truncation is running.
@@ -142,7 +141,7 @@ impl<E: Env> Inner<E> {
                 if !std::mem::replace(&mut state.truncating, true) {
                     return Ok(Claim(self.strong()));
                 }
-                state.rests.clone()
+                state.watches.rests.clone()
             };
             // This watch is never closed.
             let _ = rests.reach(rests.value() + 1).await;
@@ -160,7 +159,7 @@ impl<E: Env> Inner<E> {
                 if state.syncing.is_none() {
                     break;
                 }
-                state.rests.clone()
+                state.watches.rests.clone()
             };
             // This watch is never closed.
             let _ = rests.reach(rests.value() + 1).await;
@@ -183,7 +182,7 @@ impl<E: Env> Inner<E> {
         let (start, end) = {
             let state = self.state.borrow();
             state.ensure_at_work()?;
-            (state.start, state.end)
+            (state.start, state.end())
         };
         if offset < start {
             return Err(TruncateError::BelowStart { asked: offset, start });
@@ -203,7 +202,7 @@ impl<E: Env> Inner<E> {
             return Ok(start);
         }
         let end = cut.end;
-        tracing::info!(dir = %self.dir.display(), %end, goes = self.state.borrow().end.since(end),
+        tracing::info!(dir = %self.dir.display(), %end, goes = self.state.borrow().end().since(end),
             "the log is truncated");
         self.cut(&turn, cut).await?;
         Ok(end)
@@ -312,11 +311,10 @@ impl<E: Env> Inner<E> {
             kept.index.replace(Some(index));
             kept.indexed.set(covered);
         }
-        let gone = self.install(base, kept, |state| {
+        let gone = self.install(base, kept, end, |state| {
             (state.epochs, state.producers) = (epochs, producers);
-            state.end = end;
-            state.cleaned = state.cleaned.min(end);
-            state.rewritten_for = state.rewritten_for.min(end);
+            state.compaction.cleaned = state.compaction.cleaned.min(end);
+            state.compaction.rewritten_for = state.compaction.rewritten_for.min(end);
             self.committed.update(|committed| committed.min(end));
         })?;
         let removed = async {
@@ -368,9 +366,10 @@ impl<E: Env> Inner<E> {
         self.store_both(turn, emptying).await?;
         tracing::info!(dir = %self.dir.display(), %offset, "the log is emptied");
         let segment = Segment::new(offset, 0);
-        let gone = self.install(Offset::ZERO, segment.clone(), |state| {
-            (state.start, state.end) = (offset, offset);
-            (state.cleaned, state.rewritten_for, state.holes) = (offset, offset, Holes::NONE);
+        let gone = self.install(Offset::ZERO, segment.clone(), offset, |state| {
+            state.start = offset;
+            (state.compaction.cleaned, state.compaction.rewritten_for, state.holes) =
+                (offset, offset, Holes::NONE);
             self.committed.set(Offset::ZERO);
             (state.epochs, state.producers) = (epochs, producers);
         })?;
@@ -385,34 +384,28 @@ impl<E: Env> Inner<E> {
         self.or_fail(made.await)
     }
 
-    /// Installs the shorter log: the segments below `from`, then `active`. Returns the removed
+    /// Installs the shorter log: the segments below `from`, then `active`, which ends at `end`. Returns the removed
     /// segments, including the old form of `active`, oldest first.
     fn install(
         &self,
         from: Offset,
         active: Rc<Segment<E>>,
+        end: Offset,
         rest: impl FnOnce(&mut State<E>),
     ) -> Result<Vec<Rc<Segment<E>>>, TruncateError> {
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         state.ensure_at_work()?;
         rest(state);
-        state.ages.truncate_to(state.end);
+        state.ages.truncate_to(end);
         let kept = state.segments.partition_point(|segment| segment.base < from);
         let gone: Vec<_> = state.segments.drain(kept..).collect();
         gone.iter().for_each(|segment| segment.gone.set());
-        state.reached = Reached::all(state.end, active.base);
+        state.progress.on_truncated(end, active.base);
         state.segments.push_back(active);
         let limits = state.config.producer_limits();
         state.producers.set_limits(limits);
-        let end = state.end.value();
-        state.truncations += 1;
-        state.queue.buffered_end = Offset::ZERO;
-        let watches = [
-            std::mem::replace(&mut state.appended, Watch::new(end)),
-            std::mem::replace(&mut state.written, Watch::new(end)),
-            std::mem::replace(&mut state.synced, Watch::new(end)),
-        ];
+        let watches = state.watches.restart(&state.progress);
         drop(guard);
         watches.iter().for_each(Watch::close);
         self.note_change();

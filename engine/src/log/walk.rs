@@ -270,6 +270,6 @@ impl<E: Env> Inner<E> {
     /// The offset behind the batches of one of the log's segments.
     pub(super) fn end_of(&self, segment: &Segment<E>) -> Offset {
         let next = self.segment_after(Some(segment.base), segment.base);
-        next.map_or(self.state.borrow().end, |next| next.base)
+        next.map_or(self.state.borrow().end(), |next| next.base)
     }
 }

@@ -17,15 +17,15 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{AppendError, Inner, Log, Mark, State, segment_writer};
+use super::{AppendError, Inner, Log, State, segment_writer};
 use crate::batch::{Checked, Header};
 use crate::disk::{ROOMY_BYTES, blocks_added};
 use crate::env::{BLOCK_ALIGN, Env, Queue};
-use crate::ids::Offset;
 use crate::journal::{At, Journal, Kind};
 use crate::mutants::{StoreMutant, is_active};
+use crate::progress::{Mark, Position};
 use crate::segment::{SECTOR, Segment};
-use crate::wait::{Closed, Watch};
+use crate::wait::Closed;
 
 /// While the journal's frames are large, a log gathers half a frame, and up to so many times the usual. Such a write
 /// adds little to a frame's latency, and the device flushes few large writes faster than many small ones.
@@ -54,50 +54,25 @@ impl Default for WriteBehind {
     }
 }
 
-/// The work of a log's writer. Bytes are counted as in [`State::put_bytes`], where creating or trimming a file is one.
-///
-/// ```text
-///  stored ≤ requested ≤ put_bytes      awaited ≤ requested
-/// ```
+/// The work of a log's writer.
 pub(crate) struct WriteQueue<E: Env> {
     /// The segments that have work for the writer, oldest first.
     pub segments: VecDeque<Rc<Segment<E>>>,
     pub is_running: bool,
-    /// The bytes that the files have. Closed if the others never follow.
-    pub stored: Watch,
-    /// The bytes that are no longer deferred.
-    pub requested: u64,
-    /// The bytes that a task waits for. Closed when the log ends.
-    pub awaited: Watch,
     /// Its ticket in the [list](super::writeback) of logs with deferred bytes.
     ticket: Option<u64>,
-    /// The end of the last batch that bypassed the synced journal.
-    unjournaled: u64,
-    /// The offset up to which the buffered journal has taken its batches.
-    pub buffered_end: Offset,
     /// The room on the volume that is counted for the unwritten batches.
     pub reserved_bytes: u64,
     /// Bulk that counts as backlog until it is flushed: the end of each append, and its length.
-    unflushed: VecDeque<(u64, usize)>,
+    unflushed: VecDeque<(Position, usize)>,
     /// Why the writer is retrying.
     pub refusal: Option<AppendError>,
 }
 
 impl<E: Env> Default for WriteQueue<E> {
     fn default() -> WriteQueue<E> {
-        WriteQueue {
-            segments: VecDeque::new(),
-            is_running: false,
-            stored: Watch::new(0),
-            requested: 0,
-            awaited: Watch::new(0),
-            ticket: None,
-            unjournaled: 0,
-            buffered_end: Offset::ZERO,
-            reserved_bytes: 0,
-            unflushed: VecDeque::new(),
-            refusal: None,
-        }
+        let (segments, is_running, ticket, reserved_bytes, unflushed, refusal) = Default::default();
+        WriteQueue { segments, is_running, ticket, reserved_bytes, unflushed, refusal }
     }
 }
 
@@ -106,15 +81,6 @@ impl<E: Env> WriteQueue<E> {
         if !self.segments.back().is_some_and(|last| Rc::ptr_eq(last, segment)) {
             self.segments.push_back(segment.clone());
         }
-    }
-}
-
-impl<E: Env> State<E> {
-    pub(super) fn assert_write_queue(&self) {
-        let WriteQueue { stored, requested, awaited, ticket, segments, .. } = &self.queue;
-        assert!(stored.value().max(awaited.value()) <= *requested && *requested <= self.put_bytes);
-        assert!(ticket.is_none() || *requested < self.put_bytes, "only deferred bytes are listed");
-        assert!(stored.value() == self.put_bytes || !segments.is_empty() || stored.is_closed());
     }
 }
 
@@ -141,15 +107,15 @@ impl<E: Env> Inner<E> {
     /// unwritten: a replay after a kill would leave a hole before them.
     pub(super) fn is_bulk(&self, state: &State<E>, len: usize) -> bool {
         self.write_behind().is_some_and(|(settings, _)| {
-            state.put_bytes - state.synced_bytes + len as u64 >= settings.bulk_bytes
-                || state.queue.unjournaled > state.queue.stored.value()
+            state.progress.unsynced_bytes() + len as u64 >= settings.bulk_bytes
+                || state.progress.is_loose_in_cache()
         })
     }
 
-    /// Whether later batches could bypass the journal only because these `len` bytes linger in it.
-    pub(super) fn is_nearly_bulk(&self, state: &State<E>, len: usize) -> bool {
+    /// Whether later batches could bypass the journal only because the unsynced ones linger in it.
+    pub(super) fn is_nearly_bulk(&self, state: &State<E>) -> bool {
         let bulk_bytes = self.shared.write_behind.map_or(u64::MAX, |it| it.bulk_bytes);
-        state.put_bytes - state.synced_bytes + len as u64 >= bulk_bytes / 3 * 2
+        state.progress.unsynced_bytes() >= bulk_bytes / 3 * 2
     }
 
     /// Copies batches of `len` bytes to the tail of the active segment, all or none.
@@ -172,26 +138,26 @@ impl<E: Env> Inner<E> {
         }
         for (header, batch) in batches {
             segment.tail.borrow_mut().push(pos, header, batch.payload());
+            state.progress.on_appended(header.next_offset(), header.size() as u64);
             pos += header.size() as u64;
         }
         state.queue.push(&segment);
         Ok(())
     }
 
-    /// The next `len` bytes bypass the synced journal. If they `await_flush`, consumers wait for that, so
-    /// acks=1 must not run far ahead.
-    pub(super) fn on_unjournaled(&self, state: &mut State<E>, len: usize, await_flush: bool) {
-        state.queue.unjournaled = state.put_bytes + len as u64;
-        if let Some((_, journal)) = self.write_behind().filter(|_| await_flush) {
-            state.queue.unflushed.push_back((state.queue.unjournaled, len));
+    /// Counts the last `len` bytes as backlog until they are flushed. Consumers wait for that, so acks=1 must not run
+    /// far ahead.
+    pub(super) fn hold_bulk(&self, state: &mut State<E>, len: usize) {
+        if let Some((_, journal)) = self.write_behind() {
+            state.queue.unflushed.push_back((state.progress.appended(), len));
             journal.backlog().add(len);
         }
     }
 
-    /// The bulk up to `bytes` is flushed, or never will be.
-    pub(super) fn release_bulk(&self, bytes: u64) {
+    /// The bulk up to a position is flushed, or never will be.
+    pub(super) fn release_bulk(&self, to: Position) {
         let unflushed = &mut self.state.borrow_mut().queue.unflushed;
-        while let Some((_, len)) = unflushed.pop_front_if(|(end, _)| *end <= bytes) {
+        while let Some((_, len)) = unflushed.pop_front_if(|(end, _)| *end <= to) {
             self.shared.journal().inspect(|it| it.backlog().remove(len));
         }
     }
@@ -208,7 +174,7 @@ impl<E: Env> Inner<E> {
         if (len > active.size.get() + slack || may_grow) && !active.wants_trim.replace(true) {
             active.dirty.set(true);
             state.queue.push(&active);
-            state.put_bytes += 1;
+            state.progress.on_file_change();
         }
     }
 
@@ -228,7 +194,7 @@ impl<E: Env> Inner<E> {
     pub(super) fn schedule_writes(&self) {
         let Some((settings, journal)) = self.write_behind() else { return };
         let mut state = self.state.borrow_mut();
-        let deferred = state.put_bytes - state.queue.requested;
+        let deferred = state.progress.deferred_bytes();
         if deferred > 0 && state.queue.ticket.is_none() {
             state.queue.ticket = Some(journal.writeback().defer(self.strong(), settings.delay));
         }
@@ -244,25 +210,20 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// The bytes up to `bytes` are no longer deferred.
-    pub(super) fn request(&self, state: &mut State<E>, bytes: u64) {
-        state.queue.requested = state.queue.requested.max(bytes);
-        let is_all = state.queue.requested == state.put_bytes;
-        if let Some(ticket) = state.queue.ticket.take_if(|_| is_all) {
+    /// The bytes below a position are no longer deferred.
+    pub(super) fn request(&self, state: &mut State<E>, to: Position) {
+        state.progress.on_requested(to);
+        if let Some(ticket) = state.queue.ticket.take_if(|_| state.progress.deferred_bytes() == 0) {
             self.shared.journal().inspect(|journal| journal.writeback().unlist(ticket));
         }
-        state.assert_write_queue();
     }
 
     /// Has the batches appended so far written, in turn with the other logs.
     pub(super) fn start_writing(&self) {
-        if self.write_behind().is_none() {
-            return;
-        }
         let mut state = self.state.borrow_mut();
-        let bytes = state.put_bytes;
-        self.request(&mut state, bytes);
-        let has_work = bytes > state.queue.stored.value();
+        let appended = state.progress.appended();
+        self.request(&mut state, appended);
+        let has_work = appended > state.progress.stored();
         if has_work && !std::mem::replace(&mut state.queue.is_running, true) {
             drop(state);
             self.start(Queue::Storage, segment_writer::run(self.strong()));
@@ -277,16 +238,15 @@ impl<E: Env> Inner<E> {
         if !self.has_written(mark) {
             self.start_writing();
         }
-        let bytes = self.write_behind().map_or(0, |_| mark.bytes());
-        let stored = self.state.borrow().queue.stored.clone();
-        async move { stored.reach(bytes).await }
+        let stored = self.state.borrow().watches.stored.clone();
+        async move { stored.reach(mark.position().value()).await }
     }
 
     /// Has the batches appended so far written now. The future waits until their files have them.
     pub(crate) fn write_out(&self) -> impl Future<Output = Result<(), Closed>> + use<E> {
         let written = self.write_back(self.mark());
-        let queue = &self.state.borrow().queue;
-        queue.awaited.raise(queue.requested);
+        let state = self.state.borrow();
+        state.watches.awaited.raise(state.progress.requested().value());
         written
     }
 
@@ -299,24 +259,24 @@ impl<E: Env> Inner<E> {
 
     /// Whether the files have everything up to a mark.
     pub(crate) fn has_written(&self, mark: Mark) -> bool {
-        self.write_behind().is_none() || self.state.borrow().queue.stored.value() >= mark.bytes()
+        self.state.borrow().progress.stored() >= mark.position()
     }
 
     /// Whether everything up to a mark survives the process without the buffered journal.
     pub(crate) fn survives_process(&self, mark: Mark) -> bool {
-        self.has_written(mark) || self.state.borrow().synced.value() >= mark.end()
+        self.has_written(mark) || self.state.borrow().progress.synced() >= mark.end()
     }
 
     /// Brings that about. The future gives up only if the device has failed, or the log is not wanted any more.
     pub(crate) fn save_from_kill(&self, mark: Mark) -> impl Future<Output = ()> + use<E> {
-        let (log, synced) = (self.strong(), self.state.borrow().synced.clone());
+        let (log, synced) = (self.strong(), self.state.borrow().watches.synced.clone());
         let is_saved = self.survives_process(mark);
-        if !is_saved && self.state.borrow().reached.is_loose() {
+        if !is_saved && self.state.borrow().progress.is_loose() {
             self.start_writing();
         }
         async move {
-            let is_journaled = !is_saved && !log.state.borrow().reached.is_loose();
-            if !is_saved && (!is_journaled || synced.reach(mark.end()).await.is_err()) {
+            let is_journaled = !is_saved && !log.state.borrow().progress.is_loose();
+            if !is_saved && (!is_journaled || synced.reach(mark.end().value()).await.is_err()) {
                 let _ = log.write_back(mark).await;
             }
         }
@@ -333,8 +293,8 @@ impl<E: Env> Inner<E> {
     fn put_buffered(&self, journal: &Journal<E>) -> bool {
         let (state, place) =
             (&mut *self.state.borrow_mut(), self.place.as_ref().expect("it has one"));
-        let from = state.queue.buffered_end.max(Offset::new(state.written.value()));
-        if from >= state.end || !state.status.is_at_work() {
+        let from = state.progress.unbuffered_from();
+        if from >= state.end() || !state.status.is_at_work() {
             return true;
         }
         let segment = state.active().clone();
@@ -360,11 +320,11 @@ impl<E: Env> Inner<E> {
             }
             let at = At { segment: segment.base, pos: cached_from - before.len() as u64, end };
             let parts = std::iter::once(&*before).chain(tail.bytes(cached_from..to));
-            let mark = state.mark_after(end, 0);
+            let mark = state.progress.mark_at(end);
             if !journal.put(Kind::Buffered, place, (at, mark), (to - at.pos) as usize, parts) {
                 return false;
             }
-            state.queue.buffered_end = end;
+            state.progress.on_buffering(end);
         }
         true
     }

@@ -22,10 +22,11 @@ use crate::env::{Env, File, Open, Queue, Trouble, patiently};
 use crate::epochs::TooManyEpochs;
 use crate::ids::Offset;
 use crate::journal::{At, Kind};
-use crate::segment::Segment;
+use crate::progress::Position;
 use crate::segment::index::Index;
 use crate::segment::markers::Ended;
 use crate::segment::offset_gaps::KnownGaps;
+use crate::segment::{SectorStart, Segment};
 use crate::time::Timestamp;
 use crate::wait::Watch;
 
@@ -139,48 +140,54 @@ impl<E: Env> Inner<E> {
             run.iter().map(|(batch, at)| batch.stamped(*at)).collect();
         let stamped = || headers.iter().zip(run.iter().map(|(batch, _)| *batch));
         let parts = || stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
+        let needs_sync = state.required() == Durability::Synced;
+        let (base, may_journal) = (state.end(), needs_sync && !self.is_bulk(state, len));
         match self.write_behind() {
             Some((_, journal)) => {
                 self.use_claim();
                 self.enqueue(state, journal, len, stamped())?;
             }
-            None => {
-                self.write_through(state, segment, &mut Vec::from_iter(parts().map(IoSlice::new)))?
-            }
+            None => self.write_through(state, segment, end, parts())?,
         }
-        let needs_sync = state.required() == Durability::Synced;
-        let mut unjournaled = segment.unjournaled.take();
+        stamped().fold(base, |from, (header, batch)| state.note(segment, from, header, batch, now));
+        let mut unjournaled = segment.unjournaled.borrow_mut();
         let before = unjournaled.before(pos);
-        let journal = self.shared.journal().zip(self.place.as_ref());
-        let journal = journal.filter(|_| needs_sync && !self.is_bulk(state, len));
-        let is_journaled = journal.is_some_and(|(journal, place)| {
+        let journal = self.shared.journal().zip(self.place.as_ref()).filter(|_| may_journal);
+        let journal = journal.filter(|(journal, place)| {
             let at = At { segment: segment.base, pos: pos - before.len() as u64, end };
             let own = stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
-            let (mark, parts) = (state.mark_after(end, len), std::iter::once(before).chain(own));
+            let (mark, parts) = (state.progress.mark(), std::iter::once(before).chain(own));
             journal.put(Kind::Synced, place, (at, mark), before.len() + len, parts)
         });
-        if is_journaled && self.is_nearly_bulk(state, len) {
-            journal.inspect(|(journal, _)| journal.hurry());
+        match journal {
+            Some((journal, _)) => {
+                *unjournaled = SectorStart::default();
+                if self.is_nearly_bulk(state) {
+                    journal.hurry();
+                }
+            }
+            None => {
+                let is_overtaken = self.shared.bounds.has(Mutant::JournalOvertakesBulk);
+                state.progress.on_bypassed(if is_overtaken { Offset::MAX } else { base });
+                if needs_sync {
+                    self.hold_bulk(state, len);
+                }
+                unjournaled.note(pos, parts());
+            }
         }
-        if !is_journaled {
-            let is_overtaken = self.shared.bounds.has(Mutant::JournalOvertakesBulk);
-            state.reached.on_loose(if is_overtaken { Offset::MAX } else { state.end }, end);
-            self.on_unjournaled(state, len, needs_sync);
-            unjournaled.note(pos, parts());
-            segment.unjournaled.replace(unjournaled);
-        }
-        stamped().for_each(|(header, batch)| state.note(segment, header, batch, now));
         self.keep_room(state);
         Ok(())
     }
 
     /// Writes at the end of a segment before it returns, all or nothing.
-    fn write_through(
+    fn write_through<'b>(
         &self,
         state: &mut State<E>,
         segment: &Segment<E>,
-        parts: &mut [IoSlice<'_>],
+        end: Offset,
+        parts: impl Iterator<Item = &'b [u8]>,
     ) -> io::Result<()> {
+        let parts = &mut Vec::from_iter(parts.map(IoSlice::new));
         let file = self.file_to_write(segment)?;
         let pos = segment.size.get();
         let len: usize = parts.iter().map(|part| part.len()).sum();
@@ -189,11 +196,14 @@ impl<E: Env> Inner<E> {
                 // The remains of this write must not follow the next batch, nor come back.
                 file.truncate(pos)?;
                 segment.dirty.set(true);
-                state.put_bytes += 1;
-                state.stale_until = state.put_bytes;
+                state.progress.on_refused();
+                state.watches.show_stored(&state.progress);
             }
             return Err(error);
         }
+        state.progress.on_appended(end, len as u64);
+        state.progress.on_stored(len as u64, end);
+        state.watches.show_stored(&state.progress);
         segment.checked.on_append(pos..pos + len as u64);
         let synced = state.required() == Durability::Synced;
         file.begin_write_back(if synced { WRITE_BACK_SYNCED_BYTES } else { WRITE_BACK_BYTES });
@@ -217,15 +227,15 @@ impl<E: Env> Inner<E> {
 
     /// Begins a new segment at the end of the log, unless another task has just done that.
     pub(super) fn roll(&self, state: &mut State<E>) -> io::Result<()> {
-        if state.active().base == state.end {
+        if state.active().base == state.end() {
             return Ok(());
         }
-        let segment = Segment::new(state.end, 0);
+        let segment = Segment::new(state.end(), 0);
         if self.write_behind().is_some() {
             self.trim_active(state, 0);
             segment.is_uncreated.set(true);
             state.queue.push(&segment);
-            state.put_bytes += 1;
+            state.progress.on_file_change();
         } else {
             segment.file_blocking(&self.env, &self.dir, Open::Create)?;
             // Retention rolls logs that nobody writes to.
@@ -234,6 +244,7 @@ impl<E: Env> Inner<E> {
         *segment.index.borrow_mut() = Some(Index::new(state.config.index_interval_bytes));
         self.shared.on_closed(state.active());
         state.segments.push_back(segment);
+        state.progress.on_rolled();
         self.shared.disk.look_again();
         Ok(())
     }
@@ -241,26 +252,24 @@ impl<E: Env> Inner<E> {
     /// Wakes the waiters, and ensures that the new batches become as durable as required.
     pub(super) fn on_put(&self, put: Result<(), PutError>) -> Result<(), AppendError> {
         self.schedule_writes();
-        let (appended, end, segment, bytes) = {
+        let (watch, end, segment) = {
             let state = self.state.borrow();
-            (state.appended.clone(), state.end, state.active().clone(), state.put_bytes)
+            (state.watches.end.clone(), state.end(), state.active().clone())
         };
-        if end.value() > appended.value() {
-            appended.raise(end.value());
-            if self.write_behind().is_none() {
-                self.state.borrow().written.raise(end.value());
-            } else if self.state.borrow().required() == Durability::Written {
+        if end.value() > watch.value() {
+            watch.raise(end.value());
+            if self.state.borrow().required() == Durability::Written {
                 self.write_soon();
             }
             self.maybe_sync();
             self.complete_index_soon(&segment);
-            if self.checkpoint_due(bytes) {
+            if self.is_checkpoint_due() {
                 self.checkpoint_soon();
             }
         }
         // A segment that was rolled for a refused batch keeps its descriptor until it is flushed.
-        let has_rolled = put.is_err() && self.state.borrow().has_rolled();
-        if has_rolled || self.state.borrow().stale_until > self.flushed.value() {
+        let has_rolled = put.is_err() && self.state.borrow().progress.has_rolled();
+        if has_rolled || self.state.borrow().progress.has_remains() {
             self.start_sync();
         }
         let error = match put {
@@ -370,10 +379,10 @@ impl<E: Env> Inner<E> {
             if state.status != Status::Failed {
                 state.status = status;
             }
-            [&state.appended, &state.queue.awaited, &state.written, &state.synced, &self.flushed]
-                .map(Watch::clone)
+            state.progress.on_ended();
+            state.watches.ending()
         };
-        self.release_bulk(u64::MAX);
+        self.release_bulk(Position::MAX);
         self.start_writing();
         watches.iter().for_each(Watch::close);
         self.tell_observer();
@@ -381,12 +390,19 @@ impl<E: Env> Inner<E> {
 }
 
 impl<E: Env> State<E> {
-    /// Updates the state for a batch that was just put at the end of the active segment with this
-    /// header.
-    fn note(&mut self, segment: &Segment<E>, header: &Header, batch: &Checked<'_>, now: Timestamp) {
+    /// Updates the state for a batch that was just put at the end of the active segment with this header. The batch
+    /// before it ended at `from`. Returns its own end.
+    fn note(
+        &mut self,
+        segment: &Segment<E>,
+        from: Offset,
+        header: &Header,
+        batch: &Checked<'_>,
+        now: Timestamp,
+    ) -> Offset {
         let (at, pos, len) = (header.base_offset(), segment.size.get(), header.size() as u64);
-        assert!(self.holes.admit(self.end, at), "batches follow each other");
-        if at != self.end
+        assert!(self.holes.admit(from, at), "batches follow each other");
+        if at != from
             && let KnownGaps::InMemory(gaps) = &mut *segment.gaps.borrow_mut()
         {
             gaps.on_gap(pos, at);
@@ -400,12 +416,11 @@ impl<E: Env> State<E> {
             Ended::by(batch).into_iter().for_each(|ended| index.on_marker(Ended { at, ..ended }));
             segment.indexed.set(pos + len);
         }
-        self.end = header.next_offset();
         segment.size.set(pos + len);
         segment.dirty.set(true);
         segment.touched.set(true);
-        self.put_bytes += len;
         self.counters.batches += 1;
         self.counters.batch_bytes += len;
+        header.next_offset()
     }
 }

@@ -34,8 +34,8 @@ fn is_of(path: &str, src: &str, modules: &[&str]) -> bool {
 /// Pure cores: `&mut self` and the time in, values out. `engine/src/checkpoint.rs` is not among
 /// them: its arithmetic is a few lines beside its IO. Tests of a core may do as they like.
 fn is_core(path: &str) -> bool {
-    const ENGINE: [&str; 7] =
-        ["batch", "compaction", "producers", "epochs", "ids", "time", "config"];
+    const ENGINE: [&str; 8] =
+        ["batch", "compaction", "producers", "progress", "epochs", "ids", "time", "config"];
     const ENGINE_FILES: [&str; 6] = [
         "engine/src/journal/frame.rs",
         "engine/src/segment/index.rs",

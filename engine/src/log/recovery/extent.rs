@@ -47,7 +47,7 @@ impl<E: Env> Log<E> {
         if state.truncating || matches!(state.status, Status::Retired | Status::Failed) {
             return None;
         }
-        let end = state.synced.value();
+        let end = state.progress.synced().value();
         let epoch = end.checked_sub(1).and_then(|last| state.epochs.epoch_at(Offset::new(last)));
         Some(Extent {
             end: Offset::new(end),

@@ -39,9 +39,10 @@ impl<E: Env> Inner<E> {
             let new = output.finish().await?;
             {
                 let state = &mut *self.state.borrow_mut();
-                state.cleaned = state.cleaned.min(cleaned);
-                state.rewritten_for = state.rewritten_for.max(self.committed.get());
-                state.rewrites += 1;
+                state.compaction.cleaned = state.compaction.cleaned.min(cleaned);
+                state.compaction.rewritten_for =
+                    state.compaction.rewritten_for.max(self.committed.get());
+                state.compaction.rewrites += 1;
             }
             self.admit_holes_below(end).await?;
             if !self.swap(vec![segment.clone()], new.clone(), end).await? {
