@@ -12,7 +12,7 @@
 //! There are two write-ahead logs (`wal`) of this form. The *synced* one survives a power cut, and answers
 //! acks=all. The *buffered* one stays in the page cache, survives the process, and answers acks=1.
 //! While a write is in flight the next frame fills: that is the group commit, across partitions, and
-//! its cost does not grow with their number. Bulk bypasses the synced one ([`log::WriteBehind`]).
+//! its cost does not grow with their number. Bulk bypasses the synced one ([`crate::log::WriteBehind`]).
 //!
 //! The `checkpointer` frees the oldest parts, and `parts` adds, wipes and removes files. So the
 //! journal grows with the load, and keeps no record for a minute.
@@ -26,7 +26,7 @@
 use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ use crate::disk::Disk;
 use crate::env::{BLOCK_ALIGN, Env};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
-use crate::log::{self, Writeback};
+use crate::log::Writeback;
 use crate::mutants::{Mutant, armed};
 use crate::progress::Mark;
 use crate::time::Instant;
@@ -45,6 +45,7 @@ use crate::usage::Usage;
 use crate::wait::Turns;
 
 mod checkpointer;
+mod client;
 mod frame;
 mod header;
 mod parts;
@@ -54,6 +55,7 @@ mod wal;
 use header::HeaderFile;
 use wal::Wal;
 
+pub(crate) use client::{Client, Goal, Registration};
 pub(crate) use frame::Kind;
 pub(crate) use recovery::{Outcome, acknowledge_loss, recover_some};
 pub use recovery::{Replayed, recover};
@@ -131,26 +133,6 @@ pub(crate) struct Sizes {
     /// Segments are written by direct I/O.
     pub is_direct: bool,
     pub usage: Arc<Usage>,
-}
-
-/// A log, as the journal knows it.
-pub(crate) struct Place<E: Env> {
-    /// Its directory, from the data directory on.
-    pub name: Rc<str>,
-    pub log: Weak<log::Inner<E>>,
-    /// The log was closed, and its segments have everything.
-    pub is_settled: Cell<bool>,
-    /// By [`Kind`]: the number of the newest frame that names it.
-    last_frame: [Cell<u64>; 2],
-    /// By [`Kind`]: the first frame of the newest part that names it, and its index in that part's list.
-    listed: [Cell<(u64, usize)>; 2],
-}
-
-impl<E: Env> Place<E> {
-    pub fn new(name: Rc<str>, log: Weak<log::Inner<E>>) -> Place<E> {
-        let (is_settled, last_frame, listed) = Default::default();
-        Place { name, log, is_settled, last_frame, listed }
-    }
 }
 
 /// Where batches are put.
@@ -344,13 +326,13 @@ impl<E: Env> Journal<E> {
     pub(crate) fn put<'b>(
         &self,
         kind: Kind,
-        place: &Rc<Place<E>>,
+        registration: &Rc<Registration>,
         (at, mark): (At, Mark),
         len: usize,
         parts: impl Iterator<Item = &'b [u8]>,
     ) -> bool {
-        len <= self.entry_bytes_max(kind, &place.name)
-            && self.wal(kind).put(place, (at, mark), len, parts)
+        len <= self.entry_bytes_max(kind, &registration.name)
+            && self.wal(kind).put(registration, (at, mark), len, parts)
     }
 
     /// Invalidates a log's entries that end at or below `below`. Durable when this returns. Their
@@ -365,12 +347,13 @@ impl<E: Env> Journal<E> {
     }
 
     /// Waits until the files of a log have the batches that the journal has taken for it. Its previous
-    /// [`Log`](log::Log) may have been dropped without being closed.
+    /// [`Log`](crate::log::Log) may have been dropped without being closed.
     pub(crate) async fn write_out(&self, name: &str) {
         for wal in &self.0.wals {
-            if let Some(log) = wal.place_of(name).and_then(|place| place.log.upgrade()) {
-                // A writer gives up only if the device has failed, or its log is not wanted any more.
-                let _ = log.write_out().await;
+            if let Some(log) =
+                wal.registration_of(name).and_then(|registration| registration.log.upgrade())
+            {
+                log.reach(Goal::Stored, log.mark()).await;
             }
         }
     }

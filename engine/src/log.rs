@@ -34,7 +34,7 @@ use crate::disk::Promise;
 use crate::env::{Env, Queue};
 use crate::epochs::{Epochs, TooManyEpochs};
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
-use crate::journal::{Journal, Place};
+use crate::journal::{Journal, Registration};
 use crate::mutants::armed;
 use crate::producers::{ProducerError, Producers, SequenceCheck, Written};
 use crate::progress::Progress;
@@ -63,6 +63,7 @@ mod cursor;
 mod files;
 mod holes;
 mod index_file;
+mod journaled;
 mod observer;
 mod outline;
 mod permits;
@@ -260,7 +261,7 @@ pub(crate) struct Inner<E: Env> {
     pub identity: TopicPartition,
     pub shared: Shared<E>,
     /// The log's identity in the journal, if there is one.
-    pub place: Option<Rc<Place<E>>>,
+    pub registration: Option<Rc<Registration>>,
     pub state: RefCell<State<E>>,
     /// The state at the last checkpoint.
     pub checkpoint: Cell<CheckpointState>,
@@ -692,7 +693,7 @@ impl<E: Env> Log<E> {
         self.0.flush_files().await?;
         // The trim may have opened the file without a claim, and a drain closes more logs than there are descriptors.
         self.0.state.borrow().active().close_output();
-        self.0.place.iter().for_each(|place| place.is_settled.set(true));
+        self.0.registration.iter().for_each(|registration| registration.is_settled.set(true));
         let stored = self.0.checkpoint.get();
         let knows_committed = stored.committed.max(stored.start) >= self.committed();
         if (stored.start, stored.end) == (self.start(), self.end()) && knows_committed {

@@ -28,8 +28,14 @@ pub fn value<T: ?Sized>(value: &T) {
 /// Begins to load the value of an `Rc` or an `Arc`, and the two counts before it.
 #[inline]
 pub fn counted<T>(value: *const T) {
+    counted_bytes(value.cast(), size_of::<T>());
+}
+
+/// The same for a value of `len` bytes.
+#[inline]
+pub(crate) fn counted_bytes(value: *const u8, len: usize) {
     const COUNTS_BYTES: usize = 2 * size_of::<usize>();
-    bytes(value.cast::<u8>().wrapping_sub(COUNTS_BYTES), COUNTS_BYTES + size_of::<T>());
+    bytes(value.wrapping_sub(COUNTS_BYTES), COUNTS_BYTES + len);
 }
 
 #[inline]

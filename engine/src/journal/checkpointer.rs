@@ -11,10 +11,10 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::Place;
 use super::frame::Kind;
 use super::parts::{Parts, wait_for_change};
 use super::wal::Wal;
+use super::{Client, Goal, Registration};
 use crate::env::{Env, File, patiently};
 use crate::mutants::{Mutant, StoreMutant, is_active};
 use crate::progress::Mark;
@@ -53,11 +53,9 @@ fn due<E: Env>(wal: &Wal<E>, parts: &Parts<E>) -> usize {
     let step = (STEP_BYTES[wal.kind as usize] / wal.limits.part_bytes).max(1) as usize;
     let is_written = |count| {
         let logs = logs_of(parts, count).into_iter();
-        let unwritten = logs.filter(|(place, mark)| {
-            place.log.upgrade().is_some_and(|log| match wal.kind {
-                Kind::Synced => !log.has_written(*mark),
-                Kind::Buffered => !log.survives_process(*mark),
-            })
+        let goal = if wal.kind == Kind::Synced { Goal::Stored } else { Goal::Written };
+        let unwritten = logs.filter(|(registration, mark)| {
+            registration.log.upgrade().is_some_and(|log| !log.has_reached(goal, *mark))
         });
         unwritten.count() <= UNWRITTEN_LOGS_MAX
     };
@@ -80,10 +78,12 @@ fn due<E: Env>(wal: &Wal<E>, parts: &Parts<E>) -> usize {
 }
 
 /// The logs that the oldest `count` parts name, each with its last mark there.
-fn logs_of<E: Env>(parts: &Parts<E>, count: usize) -> Vec<(Rc<Place<E>>, Mark)> {
+fn logs_of<E: Env>(parts: &Parts<E>, count: usize) -> Vec<(Rc<Registration>, Mark)> {
     let mut seen = BTreeSet::new();
     let all = parts.live.range(..count).rev().flat_map(|part| &part.logs);
-    let open = all.filter(|(place, _)| !place.is_settled.get() && seen.insert(Rc::as_ptr(place)));
+    let open = all.filter(|(registration, _)| {
+        !registration.is_settled.get() && seen.insert(Rc::as_ptr(registration))
+    });
     open.cloned().collect()
 }
 
@@ -98,12 +98,7 @@ async fn free<E: Env>(wal: &Wal<E>, count: usize) -> io::Result<()> {
     match wal.kind {
         _ if wal.has(Mutant::ReuseUnsettled) => {}
         Kind::Synced => flush(wal, logs).await?,
-        Kind::Buffered => {
-            let logs = logs.iter().filter_map(|(place, mark)| Some((place.log.upgrade()?, *mark)));
-            for saved in Vec::from_iter(logs.map(|(log, mark)| log.save_from_kill(mark))) {
-                saved.await;
-            }
-        }
+        Kind::Buffered => _ = reach_all(&living(&logs), Goal::Written).await,
     }
     if let Some(why) = wal.disk.failed() {
         return Err(io::Error::other(why));
@@ -114,43 +109,50 @@ async fn free<E: Env>(wal: &Wal<E>, count: usize) -> io::Result<()> {
     let mut parts = wal.parts.borrow_mut();
     for _ in 0..count {
         let mut part = parts.live.pop_front().expect("only this task frees parts");
-        wal.on_released(std::mem::take(&mut part.logs).iter().map(|(place, _)| place));
+        wal.on_released(
+            std::mem::take(&mut part.logs).iter().map(|(registration, _)| registration),
+        );
         parts.free.push_back(part);
     }
     wal.notify();
     Ok(())
 }
 
+/// Those of the logs that have not ended.
+fn living(logs: &[(Rc<Registration>, Mark)]) -> Vec<(Rc<dyn Client>, Mark)> {
+    logs.iter()
+        .filter_map(|(registration, mark)| Some((registration.log.upgrade()?, *mark)))
+        .collect()
+}
+
+/// Has all logs work towards a goal side by side. Returns whether all have reached it.
+async fn reach_all(logs: &[(Rc<dyn Client>, Mark)], goal: Goal) -> bool {
+    let mut have_all = true;
+    for reached in Vec::from_iter(logs.iter().map(|(log, mark)| log.reach(goal, *mark))) {
+        have_all &= reached.await;
+    }
+    have_all
+}
+
 /// Makes the logs durable in their segments, up to their marks.
-async fn flush<E: Env>(wal: &Wal<E>, logs: Vec<(Rc<Place<E>>, Mark)>) -> io::Result<()> {
-    let (env, data) = (&wal.env, &wal.header.data);
-    let logs = Vec::from_iter(logs.iter().map(|(place, mark)| (place.log.upgrade(), *mark)));
+async fn flush<E: Env>(wal: &Wal<E>, all: Vec<(Rc<Registration>, Mark)>) -> io::Result<()> {
+    let (env, data, mut logs) = (&wal.env, &wal.header.data, living(&all));
     // A log that has ended may have left unflushed data.
-    let is_any_gone = logs.iter().any(|(log, _)| log.is_none());
-    let logs = logs.into_iter().filter_map(|(log, mark)| Some((log?, mark)));
-    let logs = Vec::from_iter(logs.filter(|(log, mark)| !log.has_flushed(*mark)));
-    for written in Vec::from_iter(logs.iter().map(|(log, mark)| log.write_back(*mark))) {
-        // A writer gives up only if the device has failed, or its log is not wanted any more.
-        let _ = written.await;
-    }
+    let is_any_gone = logs.len() < all.len();
+    logs.retain(|(log, mark)| !log.has_reached(Goal::Flushed, *mark));
+    reach_all(&logs, Goal::Stored).await;
     let is_reliable = env.is_volume_sync_reliable(data);
-    if logs.len() <= FLUSHED_APART_MAX || !is_reliable {
-        let mut is_done = !is_any_gone;
-        for (flushed, to) in Vec::from_iter(logs.iter().map(|(log, _)| log.flush_soon())) {
-            is_done &= flushed.reach(to).await.is_ok();
-        }
-        if is_done {
-            return Ok(());
-        }
+    let is_apart = logs.len() <= FLUSHED_APART_MAX || !is_reliable;
+    if is_apart && reach_all(&logs, Goal::Flushed).await && !is_any_gone {
+        return Ok(());
     }
-    let whole =
-        logs.iter().map(|(log, _)| (log, log.mark())).filter(|(log, it)| log.has_written(*it));
-    let whole = Vec::from_iter(whole);
+    let whole = logs.iter().map(|(log, _)| (log, log.mark()));
+    let whole = Vec::from_iter(whole.filter(|(log, mark)| log.has_reached(Goal::Stored, *mark)));
     patiently(env, || env.sync_volume(data)).await?;
     // XFS empties the device's cache only if it has metadata to commit, and a direct overwrite may leave none.
     wal.header.file().sync_first().await?;
     if is_reliable && !wal.disk.has_failed() {
-        whole.iter().for_each(|(log, mark)| log.on_flushed(*mark));
+        whole.iter().for_each(|(log, mark)| log.on_volume_flushed(*mark));
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 
-use super::Place;
+use super::Registration;
 use super::frame::Kind;
 use super::header::{RETRY_PAUSE, insist};
 use super::wal::Wal;
@@ -68,7 +68,7 @@ pub(super) struct Part<E: Env> {
     /// The numbers of its live frames.
     pub frames: Range<u64>,
     /// The logs that they name, each with its last mark.
-    pub logs: Vec<(Rc<Place<E>>, Mark)>,
+    pub logs: Vec<(Rc<Registration>, Mark)>,
 }
 
 impl<E: Env> Part<E> {
@@ -122,7 +122,7 @@ pub(super) async fn claim<E: Env>(
     wal: &Wal<E>,
     number: u64,
     len: u64,
-    marks: &[(Rc<Place<E>>, Mark)],
+    marks: &[(Rc<Registration>, Mark)],
 ) -> io::Result<(Rc<E::File>, u64)> {
     while !make_room(wal, number, len) {
         if let Some(why) = wal.disk.failed() {
@@ -137,13 +137,13 @@ pub(super) async fn claim<E: Env>(
     (part.used, part.frames.end) = (range.end, number + 1);
     part.initialized = part.initialized.max(range.end);
     part.leftover = part.leftover.filter(|(end, _)| *end > range.end);
-    for (place, mark) in marks {
-        let listed = &place.listed[wal.kind as usize];
+    for (registration, mark) in marks {
+        let listed = &registration.listed[wal.kind as usize];
         match listed.get() {
             (first, at) if first == part.frames.start => part.logs[at].1 = *mark,
             _ => {
                 listed.set((part.frames.start, part.logs.len()));
-                part.logs.push((place.clone(), *mark));
+                part.logs.push((registration.clone(), *mark));
             }
         }
     }

@@ -12,7 +12,7 @@ use futures_lite::future;
 use super::frame::{Entry, HEAD_BYTES, Head, Kind, begin_entry, entry_bytes};
 use super::header::{HeaderFile, insist};
 use super::parts::{self, Parts};
-use super::{At, Limits, Place, Sizes, checkpointer};
+use super::{At, Limits, Registration, Sizes, checkpointer};
 use crate::backlog::Backlog;
 use crate::disk::Disk;
 use crate::env::memory::{Arena, Pages};
@@ -51,9 +51,9 @@ pub(super) struct Wal<E: Env> {
     pub writes: Arc<Histogram>,
     /// A moving average of the bytes of its frames.
     pub frame_bytes: Cell<usize>,
-    frames: RefCell<Frames<E>>,
+    frames: RefCell<Frames>,
     /// The logs that live frames name.
-    named: RefCell<BTreeMap<Rc<str>, Rc<Place<E>>>>,
+    named: RefCell<BTreeMap<Rc<str>, Rc<Registration>>>,
     /// The number of the newest frame that has something to write.
     wanted: Watch,
     /// The number of the newest frame that a caller waits for.
@@ -62,23 +62,23 @@ pub(super) struct Wal<E: Env> {
     tasks: Gate,
 }
 
-struct Frames<E: Env> {
+struct Frames {
     /// Oldest first. Only the last one takes entries.
-    waiting: VecDeque<Frame<E>>,
+    waiting: VecDeque<Frame>,
     /// How many have been begun.
     count: u64,
     spare: Vec<Arena>,
     /// The emptied list of the last frame.
-    spare_marks: Vec<(Rc<Place<E>>, Mark)>,
+    spare_marks: Vec<(Rc<Registration>, Mark)>,
 }
 
 /// A frame in memory.
-struct Frame<E: Env> {
+struct Frame {
     number: u64,
     memory: Arena,
     used: usize,
     /// The log positions that it reaches.
-    marks: Vec<(Rc<Place<E>>, Mark)>,
+    marks: Vec<(Rc<Registration>, Mark)>,
     /// It survives a power cut, even in the buffered log.
     is_synced: bool,
 }
@@ -166,16 +166,18 @@ impl<E: Env> Wal<E> {
     }
 
     /// The log of this name, if a live frame names it.
-    pub fn place_of(&self, name: &str) -> Option<Rc<Place<E>>> {
+    pub fn registration_of(&self, name: &str) -> Option<Rc<Registration>> {
         self.named.borrow().get(name).cloned()
     }
 
     /// The header has given up frames that name these logs.
-    pub fn on_released<'p>(&self, places: impl Iterator<Item = &'p Rc<Place<E>>>) {
+    pub fn on_released<'p>(&self, registrations: impl Iterator<Item = &'p Rc<Registration>>) {
         let (live_from, mut named) = (self.header.live_from(self.kind), self.named.borrow_mut());
-        for place in places.filter(|it| it.last_frame[self.kind as usize].get() < live_from) {
-            if named.get(&place.name).is_some_and(|it| Rc::ptr_eq(it, place)) {
-                named.remove(&place.name);
+        for registration in
+            registrations.filter(|it| it.last_frame[self.kind as usize].get() < live_from)
+        {
+            if named.get(&registration.name).is_some_and(|it| Rc::ptr_eq(it, registration)) {
+                named.remove(&registration.name);
             }
         }
         if named.is_empty() {
@@ -187,7 +189,7 @@ impl<E: Env> Wal<E> {
     /// Queues an entry that fits a frame. Returns false without a part, or without memory.
     pub fn put<'b>(
         &self,
-        place: &Rc<Place<E>>,
+        registration: &Rc<Registration>,
         (at, mark): (At, Mark),
         len: usize,
         parts: impl Iterator<Item = &'b [u8]>,
@@ -197,14 +199,16 @@ impl<E: Env> Wal<E> {
         }
         let mut frames = self.frames.borrow_mut();
         let put = Entry::Put { segment: at.segment, pos: at.pos, end: at.end, bytes: &[] };
-        let Ok(frame) = self.add(&mut frames, &place.name, &put, len, parts) else { return false };
+        let Ok(frame) = self.add(&mut frames, &registration.name, &put, len, parts) else {
+            return false;
+        };
         match frame.marks.last_mut() {
-            Some((last, known)) if Rc::ptr_eq(last, place) => *known = mark,
-            _ => frame.marks.push((place.clone(), mark)),
+            Some((last, known)) if Rc::ptr_eq(last, registration) => *known = mark,
+            _ => frame.marks.push((registration.clone(), mark)),
         }
-        let before = place.last_frame[self.kind as usize].replace(frame.number);
+        let before = registration.last_frame[self.kind as usize].replace(frame.number);
         if before < self.header.live_from(self.kind) {
-            self.named.borrow_mut().insert(place.name.clone(), place.clone());
+            self.named.borrow_mut().insert(registration.name.clone(), registration.clone());
         }
         if frame.used >= LINGER_BYTES_MAX || self.kind == Kind::Buffered {
             self.hurried.raise(frame.number);
@@ -220,7 +224,7 @@ impl<E: Env> Wal<E> {
                 // No frame follows, but the header is about to give all of them up.
                 self.tasks.close().await;
             }
-            if self.place_of(name).is_none() {
+            if self.registration_of(name).is_none() {
                 break;
             }
             let queue = async || {
@@ -240,12 +244,12 @@ impl<E: Env> Wal<E> {
     /// Adds an entry with `len` bytes to the last frame, or to a new one.
     fn add<'f, 'b>(
         &self,
-        frames: &'f mut Frames<E>,
+        frames: &'f mut Frames,
         name: &str,
         entry: &Entry<'_>,
         len: usize,
         parts: impl Iterator<Item = &'b [u8]>,
-    ) -> io::Result<&'f mut Frame<E>> {
+    ) -> io::Result<&'f mut Frame> {
         let (total, bytes_max) = (entry_bytes(name, len), self.frame_bytes_max());
         assert!(HEAD_BYTES + total <= bytes_max, "the entry fits a frame");
         let grown = |needed: usize| {
@@ -319,7 +323,7 @@ impl<E: Env> Wal<E> {
         Ok(())
     }
 
-    async fn write(&self, frame: &mut Frame<E>) -> io::Result<()> {
+    async fn write(&self, frame: &mut Frame) -> io::Result<()> {
         let len = frame.used.next_multiple_of(BLOCK_ALIGN);
         let (file, pos) = parts::claim(self, frame.number, len as u64, &frame.marks).await?;
         let head = Head {
@@ -341,7 +345,7 @@ impl<E: Env> Wal<E> {
     }
 
     /// Keeps a frame's memory for another frame, the largest last.
-    fn keep(&self, Frame { mut memory, mut marks, .. }: Frame<E>) {
+    fn keep(&self, Frame { mut memory, mut marks, .. }: Frame) {
         marks.clear();
         let Frames { spare, spare_marks, .. } = &mut *self.frames.borrow_mut();
         *spare_marks = marks;
@@ -350,18 +354,18 @@ impl<E: Env> Wal<E> {
         spare.drain(..spare.len().saturating_sub(SPARE_FRAMES_MAX));
     }
 
-    fn tell_logs(&self, frame: &Frame<E>) {
+    fn tell_logs(&self, frame: &Frame) {
         for marks in frame.marks.chunks(prefetch::ROUND_ITEMS_MAX) {
-            marks.iter().for_each(|(place, _)| prefetch::counted(place.log.as_ptr()));
-            let logs =
-                || marks.iter().filter_map(|(place, mark)| Some((place.log.upgrade()?, *mark)));
+            marks.iter().for_each(|(registration, _)| registration.prefetch());
+            let logs = || {
+                marks
+                    .iter()
+                    .filter_map(|(registration, mark)| Some((registration.log.upgrade()?, *mark)))
+            };
             for depth in 0..if self.kind == Kind::Synced { 2 } else { 1 } {
-                logs().for_each(|(log, _)| log.prefetch_for_journal(depth));
+                logs().for_each(|(log, _)| log.prefetch(depth));
             }
-            logs().for_each(|(log, mark)| match self.kind {
-                Kind::Synced => log.on_journaled(mark),
-                Kind::Buffered => log.on_buffered(mark),
-            });
+            logs().for_each(|(log, mark)| log.on_frame_written(self.kind, mark));
         }
     }
 
@@ -373,9 +377,9 @@ impl<E: Env> Wal<E> {
         }
         self.disk.fail(&format!("{what} a journal in {path}: {error}"));
         let lost = std::mem::take(&mut self.frames.borrow_mut().waiting);
-        for (place, _) in lost.iter().flat_map(|frame| &frame.marks) {
-            if let Some(log) = place.log.upgrade() {
-                log.fail("writing the journal of", error);
+        for (registration, _) in lost.iter().flat_map(|frame| &frame.marks) {
+            if let Some(log) = registration.log.upgrade() {
+                log.on_journal_failed(error);
             }
         }
         self.wanted.close();

@@ -30,14 +30,16 @@ impl<E: Env> Log<E> {
                 if appends {
                     state.watches.end.prefetch();
                     state.epochs.entries().last().into_iter().for_each(value);
-                    log.place.iter().for_each(|place| counted(Rc::as_ptr(place)));
+                    log.registration
+                        .iter()
+                        .for_each(|registration| counted(Rc::as_ptr(registration)));
                     state.producers.prefetch(false);
                 }
             }
             2 => {
                 counted(Rc::as_ptr(state.active()));
                 if appends {
-                    log.place.iter().for_each(|place| value(&*place.name));
+                    log.registration.iter().for_each(|registration| value(&*registration.name));
                     state.producers.prefetch(true);
                 }
             }
@@ -55,7 +57,7 @@ impl<E: Env> Log<E> {
 impl<E: Env> Inner<E> {
     /// The same for the news that a journal has written its batches, at depth 0 or 1.
     #[inline]
-    pub(crate) fn prefetch_for_journal(&self, depth: usize) {
+    pub(super) fn prefetch_for_journal(&self, depth: usize) {
         let (state, observer) = (self.state.borrow(), self.observer.borrow());
         if depth == 0 {
             value(state.active());

@@ -35,7 +35,7 @@ use crate::disk::Promise;
 use crate::env::{Entry, Env, File, Trouble, is_unreadable};
 use crate::epochs::Epochs;
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
-use crate::journal::Place;
+use crate::journal::Registration;
 use crate::mutants::{StoreMutant, is_active};
 use crate::producers::Producers;
 use crate::segment::index::Index;
@@ -293,7 +293,7 @@ impl<E: Env> Log<E> {
             dir: dir.to_owned(),
             identity,
             shared: shared.clone(),
-            place: name.map(|name| Rc::new(Place::new(name, me.clone()))),
+            registration: name.map(|name| Rc::new(Registration::new(name, me.clone()))),
             state: state.into(),
             checkpoint: checkpoint.into(),
             committed: committed.into(),

@@ -105,7 +105,7 @@ impl<E: Env> Inner<E> {
 
     /// Begins to flush everything that was put; the watch reaches the number then, and is closed when
     /// the log ends.
-    pub(crate) fn flush_soon(&self) -> (Watch, u64) {
+    pub(super) fn flush_soon(&self) -> (Watch, u64) {
         let put = self.mark().position().value();
         self.start_sync();
         self.hurry_sync();
@@ -126,23 +126,8 @@ impl<E: Env> Inner<E> {
     }
 
     /// The log's present end.
-    pub(crate) fn mark(&self) -> Mark {
+    pub(super) fn mark(&self) -> Mark {
         self.state.borrow().progress.mark()
-    }
-
-    /// Everything up to a mark is durable in the journal.
-    pub(crate) fn on_journaled(&self, mark: Mark) {
-        self.on_synced(|progress| progress.on_journaled(mark));
-    }
-
-    /// The buffered journal has everything up to a mark that did not survive the process before.
-    pub(crate) fn on_buffered(&self, mark: Mark) {
-        let mut state = self.state.borrow_mut();
-        if state.progress.on_buffered(mark) {
-            state.watches.written.raise(state.progress.written().value());
-            drop(state);
-            self.on_written();
-        }
     }
 
     /// The written end may have risen.
@@ -152,13 +137,8 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// Whether everything up to a mark is durable in the segments.
-    pub(crate) fn has_flushed(&self, mark: Mark) -> bool {
-        self.state.borrow().progress.flushed() >= mark.position()
-    }
-
     /// Everything up to a mark is durable in the segments, and so are their names.
-    pub(crate) fn on_flushed(&self, mark: Mark) {
+    pub(super) fn on_flushed(&self, mark: Mark) {
         self.on_synced(|progress| progress.on_flushed(mark));
         self.release_bulk(mark.position());
         let state = self.state.borrow();
@@ -168,7 +148,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Applies an event that may raise the synced end, and that says whether it counts.
-    fn on_synced(&self, event: impl FnOnce(&mut Progress) -> bool) {
+    pub(super) fn on_synced(&self, event: impl FnOnce(&mut Progress) -> bool) {
         let mut state = self.state.borrow_mut();
         let before = state.progress.synced();
         if !event(&mut state.progress) {

@@ -169,10 +169,11 @@ impl<E: Env> Inner<E> {
 
     /// Makes the journal forget the log's entries below an offset. The segments have those batches.
     pub(super) async fn forget(&self, below: Offset) -> io::Result<()> {
-        let (Some(journal), Some(place)) = (self.shared.journal(), &self.place) else {
+        let (Some(journal), Some(registration)) = (self.shared.journal(), &self.registration)
+        else {
             return Ok(());
         };
-        let forgotten = journal.forget(&place.name, below).await;
+        let forgotten = journal.forget(&registration.name, below).await;
         forgotten.inspect_err(|error| self.fail("writing the journal of", error))
     }
 

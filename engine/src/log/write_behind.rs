@@ -95,7 +95,7 @@ impl<E: Env> Log<E> {
 impl<E: Env> Inner<E> {
     /// The settings and the journal, if this log has a writer.
     pub(super) fn write_behind(&self) -> Option<(WriteBehind, &Journal<E>)> {
-        self.shared.write_behind.zip(self.shared.journal()).filter(|_| self.place.is_some())
+        self.shared.write_behind.zip(self.shared.journal()).filter(|_| self.registration.is_some())
     }
 
     /// Whether its segments are written by direct I/O.
@@ -231,11 +231,11 @@ impl<E: Env> Inner<E> {
     }
 
     /// The same unless the files have reached `mark`. The future waits until they have.
-    pub(crate) fn write_back(
+    pub(super) fn write_back(
         &self,
         mark: Mark,
     ) -> impl Future<Output = Result<(), Closed>> + use<E> {
-        if !self.has_written(mark) {
+        if self.state.borrow().progress.stored() < mark.position() {
             self.start_writing();
         }
         let stored = self.state.borrow().watches.stored.clone();
@@ -243,7 +243,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Has the batches appended so far written now. The future waits until their files have them.
-    pub(crate) fn write_out(&self) -> impl Future<Output = Result<(), Closed>> + use<E> {
+    pub(super) fn write_out(&self) -> impl Future<Output = Result<(), Closed>> + use<E> {
         let written = self.write_back(self.mark());
         let state = self.state.borrow();
         state.watches.awaited.raise(state.progress.requested().value());
@@ -257,31 +257,6 @@ impl<E: Env> Inner<E> {
         self.unless_full(written).await?.map_err(ended)
     }
 
-    /// Whether the files have everything up to a mark.
-    pub(crate) fn has_written(&self, mark: Mark) -> bool {
-        self.state.borrow().progress.stored() >= mark.position()
-    }
-
-    /// Whether everything up to a mark survives the process without the buffered journal.
-    pub(crate) fn survives_process(&self, mark: Mark) -> bool {
-        self.has_written(mark) || self.state.borrow().progress.synced() >= mark.end()
-    }
-
-    /// Brings that about. The future gives up only if the device has failed, or the log is not wanted any more.
-    pub(crate) fn save_from_kill(&self, mark: Mark) -> impl Future<Output = ()> + use<E> {
-        let (log, synced) = (self.strong(), self.state.borrow().watches.synced.clone());
-        let is_saved = self.survives_process(mark);
-        if !is_saved && self.state.borrow().progress.is_loose() {
-            self.start_writing();
-        }
-        async move {
-            let is_journaled = !is_saved && !log.state.borrow().progress.is_loose();
-            if !is_saved && (!is_journaled || synced.reach(mark.end().value()).await.is_err()) {
-                let _ = log.write_back(mark).await;
-            }
-        }
-    }
-
     pub(super) fn write_soon(&self) {
         let Some((_, journal)) = self.write_behind() else { return };
         if !self.put_buffered(journal) {
@@ -291,8 +266,8 @@ impl<E: Env> Inner<E> {
 
     /// Gives the buffered journal the batches that do not survive the process yet. Returns whether it took all.
     fn put_buffered(&self, journal: &Journal<E>) -> bool {
-        let (state, place) =
-            (&mut *self.state.borrow_mut(), self.place.as_ref().expect("it has one"));
+        let (state, registration) =
+            (&mut *self.state.borrow_mut(), self.registration.as_ref().expect("it has one"));
         let from = state.progress.unbuffered_from();
         if from >= state.end() || !state.status.is_at_work() {
             return true;
@@ -303,7 +278,7 @@ impl<E: Env> Inner<E> {
             return false;
         }
         let tail = segment.tail.borrow();
-        let bytes_max = journal.entry_bytes_max(Kind::Buffered, &place.name) as u64;
+        let bytes_max = journal.entry_bytes_max(Kind::Buffered, &registration.name) as u64;
         let mut batches = tail.batches(from).peekable();
         while let Some((Range { start, end: mut to }, mut end)) = batches.next() {
             // After a power cut any frame may be missing. A replay must not restore half of a lost sector.
@@ -321,7 +296,8 @@ impl<E: Env> Inner<E> {
             let at = At { segment: segment.base, pos: cached_from - before.len() as u64, end };
             let parts = std::iter::once(&*before).chain(tail.bytes(cached_from..to));
             let mark = state.progress.mark_at(end);
-            if !journal.put(Kind::Buffered, place, (at, mark), (to - at.pos) as usize, parts) {
+            if !journal.put(Kind::Buffered, registration, (at, mark), (to - at.pos) as usize, parts)
+            {
                 return false;
             }
             state.progress.on_buffering(end);

@@ -152,12 +152,12 @@ impl<E: Env> Inner<E> {
         stamped().fold(base, |from, (header, batch)| state.note(segment, from, header, batch, now));
         let mut unjournaled = segment.unjournaled.borrow_mut();
         let before = unjournaled.before(pos);
-        let journal = self.shared.journal().zip(self.place.as_ref()).filter(|_| may_journal);
-        let journal = journal.filter(|(journal, place)| {
+        let journal = self.shared.journal().zip(self.registration.as_ref()).filter(|_| may_journal);
+        let journal = journal.filter(|(journal, registration)| {
             let at = At { segment: segment.base, pos: pos - before.len() as u64, end };
             let own = stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
             let (mark, parts) = (state.progress.mark(), std::iter::once(before).chain(own));
-            journal.put(Kind::Synced, place, (at, mark), before.len() + len, parts)
+            journal.put(Kind::Synced, registration, (at, mark), before.len() + len, parts)
         });
         match journal {
             Some((journal, _)) => {
@@ -360,7 +360,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// A write or sync failed: fails this log and its whole directory.
-    pub(crate) fn fail(&self, what: &str, error: &io::Error) {
+    pub(super) fn fail(&self, what: &str, error: &io::Error) {
         if !self.state.borrow().status.is_at_work() {
             // The log has ended and has no waiters; its files may be gone.
             tracing::debug!(dir = %self.dir.display(), %error, "{what} failed after the end");
