@@ -38,8 +38,8 @@ const IDLE_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) struct Cache<E: Env> {
     env: E,
-    capacity: usize,
-    backlog: Rc<Backlog>,
+    pub capacity: usize,
+    pub backlog: Rc<Backlog>,
     usage: Arc<Usage>,
     /// Oldest first. The last one is being filled.
     slabs: RefCell<VecDeque<Slab<E>>>,

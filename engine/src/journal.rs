@@ -23,7 +23,6 @@
 //!
 //! Source: the journal of Apache BookKeeper, and the write-ahead logs of databases.
 
-use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -37,10 +36,8 @@ use crate::disk::Disk;
 use crate::env::{BLOCK_ALIGN, Env};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
-use crate::log::Writeback;
 use crate::mutants::{Mutant, armed};
 use crate::progress::Mark;
-use crate::time::Instant;
 use crate::usage::Usage;
 use crate::wait::Turns;
 
@@ -65,9 +62,6 @@ pub const DIR: &str = "journal";
 
 /// The parts of a journal that no [`Store`](crate::Store) has sized.
 pub(crate) const PARTS_MIN: usize = 3;
-
-/// A congested device that completes nothing for so long counts as stalled.
-const STALLED_AFTER: Duration = Duration::from_millis(100);
 
 /// Numbers that bound a journal.
 #[derive(Clone, Copy, Debug)]
@@ -115,23 +109,15 @@ struct Inner<E: Env> {
     header: Rc<HeaderFile<E>>,
     /// By [`Kind`].
     wals: [Rc<Wal<E>>; 2],
-    writeback: Rc<Writeback<E>>,
     backlog: Rc<Backlog>,
-    /// How often it had drained when that was last seen to change, and the time then.
-    progress: Cell<Option<(u64, Instant)>>,
-    /// The writers that wait for it to drain.
-    writers: Turns,
+    /// It is started and closed in turns.
+    turns: Turns,
 }
 
 /// The settings that a [`Store`](crate::Store) adds to the [`Limits`].
 pub(crate) struct Sizes {
     /// Most parts, by [`Kind`].
     pub parts_max: [usize; 2],
-    pub cache_bytes: usize,
-    /// Bytes of the cache that may be unwritten before they count as waiting for the device.
-    pub dirty_bytes_max: usize,
-    /// Segments are written by direct I/O.
-    pub is_direct: bool,
     pub usage: Arc<Usage>,
 }
 
@@ -159,47 +145,51 @@ impl<E: Env> Journal<E> {
     ) -> io::Result<Journal<E>> {
         let name = index.to_string();
         recover_some(env, data, limits.mutant, |it| it == name).await?.report(env, data).await?;
-        let sizes = Sizes {
-            parts_max: [PARTS_MIN; 2],
-            cache_bytes: limits.waiting_bytes_max,
-            dirty_bytes_max: 0,
-            is_direct: false,
-            usage: Arc::default(),
-        };
-        Journal::create(env, data, index, disk, limits, sizes).await
+        let sizes = Sizes { parts_max: [PARTS_MIN; 2], usage: Arc::default() };
+        let backlog = Backlog::new(disk, limits.waiting_bytes_max, 0);
+        let journal = Journal::new(env, (data, index), disk, (limits, sizes), &backlog);
+        journal.start().await.map(|()| journal)
     }
 
-    /// The same where no earlier one is left.
-    pub(crate) async fn create(
+    /// A journal that has no files yet, and takes no entry until it is [started](Journal::start). Its frames count
+    /// as `backlog`.
+    pub(crate) fn new(
         env: &E,
-        data: &Path,
-        index: usize,
+        (data, index): (&Path, usize),
         disk: &Disk,
-        limits: Limits,
-        sizes: Sizes,
-    ) -> io::Result<Journal<E>> {
+        (limits, sizes): (Limits, Sizes),
+        backlog: &Rc<Backlog>,
+    ) -> Journal<E> {
         assert!(limits.part_bytes.is_multiple_of(BLOCK_ALIGN as u64) && limits.part_bytes > 0);
-        env.create_dir(data).await?;
-        env.add_volume(data).await?;
-        let header = Rc::new(HeaderFile::create(env, data, index, limits.mutant).await?);
-        let backlog = Rc::new(Backlog::new(sizes.dirty_bytes_max));
-        let wals = Kind::BOTH.map(|kind| Wal::new(kind, disk, &header, &backlog, limits, &sizes));
-        for wal in &wals {
-            parts::create_first(wal).await?;
-        }
-        wals.iter().for_each(Wal::start);
-        Ok(Journal(Rc::new(Inner {
+        let header = Rc::new(HeaderFile::new(env, data, index, limits.mutant));
+        Journal(Rc::new(Inner {
             env: env.clone(),
             disk: disk.clone(),
             data: data.to_owned(),
             limits,
+            wals: Kind::BOTH.map(|kind| Wal::new(kind, disk, &header, backlog, limits, &sizes)),
             header,
-            wals,
-            writeback: Writeback::new(env, &backlog, &sizes),
-            backlog,
-            progress: Cell::new(None),
-            writers: Turns::default(),
-        })))
+            backlog: backlog.clone(),
+            turns: Turns::default(),
+        }))
+    }
+
+    /// Creates its files, where no earlier journal is left. After an error this may be called again. It does nothing
+    /// once the journal is closed.
+    pub(crate) async fn start(&self) -> io::Result<()> {
+        let Inner { env, data, header, wals, turns, .. } = &*self.0;
+        let _turn = turns.take().await;
+        if self.wal(Kind::Synced).is_closing.get() {
+            return Ok(());
+        }
+        env.create_dir(data).await?;
+        env.add_volume(data).await?;
+        header.create().await?;
+        for wal in wals {
+            parts::create_first(wal).await?;
+        }
+        wals.iter().for_each(Wal::start);
+        Ok(())
     }
 
     /// Whether both are one journal.
@@ -209,65 +199,34 @@ impl<E: Env> Journal<E> {
 
     /// Whether a writer would have to wait for [`Journal::room`].
     pub fn is_congested(&self) -> bool {
-        self.0.backlog.bytes() > self.0.limits.waiting_bytes_max || !self.0.writers.is_free()
+        self.0.backlog.is_congested()
     }
 
     /// Waits until the bytes queued for the device are within the limit, behind all earlier callers. The journal
     /// refuses no batch, so each writer calls this after a bounded number of bytes.
     pub async fn room(&self) {
-        if self.is_congested() {
-            let _turn = self.0.writers.take().await;
-            self.drained_to(self.0.limits.waiting_bytes_max).await;
-        }
+        self.0.backlog.room().await;
     }
 
     /// Whether there will be no room soon. A writer that also serves other devices then leaves this
     /// one's batches for later, and does not wait.
     pub fn is_stalled(&self) -> bool {
-        let Inner { backlog, progress, limits, env, .. } = &*self.0;
-        let excess = backlog.bytes().saturating_sub(limits.waiting_bytes_max);
-        let drained = backlog.drained.value();
-        let since =
-            progress.get().filter(|(seen, _)| *seen == drained).map_or(env.now(), |(_, at)| at);
-        progress.set((excess > 0).then_some((drained, since)));
-        excess > limits.waiting_bytes_max / 2 || env.now().since(since) >= STALLED_AFTER
+        self.0.backlog.is_stalled(self.0.env.now())
     }
 
     /// Waits for [`Journal::room`], or until the journal [is stalled](Journal::is_stalled).
     pub async fn room_unless_stalled(&self) {
-        let stalled = async {
-            while !self.is_stalled() {
-                self.0.env.sleep_until(self.0.env.now().after(STALLED_AFTER / 2)).await;
-            }
-        };
-        future::or(self.room(), stalled).await;
+        future::or(self.room(), self.0.backlog.stalled(&self.0.env)).await;
     }
 
     /// Waits while they are above twice the limit. Only writers that do not wait for room bring that about.
     pub async fn spare_room(&self) {
-        self.drained_to(self.0.limits.waiting_bytes_max.saturating_mul(2)).await;
+        self.0.backlog.drained_to(self.0.backlog.limit.saturating_mul(2)).await;
     }
 
-    async fn drained_to(&self, bytes: usize) {
-        let Inner { backlog, disk, .. } = &*self.0;
-        while backlog.bytes() > bytes && !disk.has_failed() {
-            let drained = async { _ = backlog.drained.reach(backlog.drained.value() + 1).await };
-            future::or(drained, async { _ = disk.failure().await }).await;
-        }
-    }
-
-    pub(crate) fn backlog(&self) -> &Rc<Backlog> {
-        &self.0.backlog
-    }
-
-    /// The cache of its logs, and the order of their writes.
-    pub(crate) fn writeback(&self) -> &Rc<Writeback<E>> {
-        &self.0.writeback
-    }
-
-    /// Whether logs should defer no write, well before writers have to wait.
-    pub(crate) fn is_under_pressure(&self) -> bool {
-        self.0.backlog.is_mostly_dirty(self.0.limits.waiting_bytes_max / 4)
+    /// Its environment, and the backlog that counts its frames.
+    pub(crate) fn surroundings(&self) -> (&E, &Rc<Backlog>) {
+        (&self.0.env, &self.0.backlog)
     }
 
     /// About the bytes of a recent synced write.
@@ -275,8 +234,8 @@ impl<E: Env> Journal<E> {
         self.wal(Kind::Synced).frame_bytes.get() as u64
     }
 
-    /// A file of its volume that is always open.
-    pub(crate) fn file(&self) -> &E::File {
+    /// A file of its volume that is open from its start on.
+    pub(crate) fn file(&self) -> Option<&E::File> {
         self.0.header.file()
     }
 
@@ -292,12 +251,12 @@ impl<E: Env> Journal<E> {
     /// Closes the journal cleanly, after all logs: it removes its files, and the next start has nothing
     /// to replay. A log that is still open flushes its own segments from then on.
     pub async fn close(&self) -> io::Result<()> {
-        let Inner { wals, disk, header, writeback, .. } = &*self.0;
+        let Inner { wals, disk, header, turns, .. } = &*self.0;
+        let _turn = turns.take().await;
         future::zip(wals[0].close(), wals[1].close()).await;
         if let Some(why) = disk.failed() {
             return Err(io::Error::other(format!("the journal has failed: {why}")));
         }
-        writeback.release_memory();
         header.remove().await?;
         for wal in wals {
             parts::remove_all(wal).await?;

@@ -58,6 +58,7 @@ pub mod truncation;
 
 mod ages;
 mod aside;
+mod blocking;
 mod checkpoints;
 mod cursor;
 mod files;
@@ -100,6 +101,7 @@ use checkpoints::CheckpointState;
 use files::{Claim, OpenFiles};
 use holes::Holes;
 use watches::Watches;
+use write_behind::WritePath;
 
 /// How durable an appended batch is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -159,6 +161,9 @@ pub struct Shared<E: Env> {
     /// The device: whether it has failed.
     pub disk: Disk,
     journal: Rc<OnceCell<Journal<E>>>,
+    /// The cache and the order of writes. A store sets them together with its journal.
+    writeback: Rc<OnceCell<Rc<Writeback<E>>>>,
+    /// `None` for [blocking] appends.
     write_behind: Option<WriteBehind>,
     /// Work on other threads, by [`Aside`].
     aside: [FairSemaphore<u64>; 5],
@@ -189,10 +194,11 @@ impl<E: Env> Shared<E> {
 
     /// The same on a given disk.
     pub fn on(disk: Disk, bounds: Bounds) -> Shared<E> {
-        let (journal, files, scans, small) = Default::default();
+        let (journal, writeback, files, scans, small) = Default::default();
         Shared {
             disk,
             journal,
+            writeback,
             write_behind: None,
             aside: aside::threads(),
             files,
@@ -240,9 +246,14 @@ impl<E: Env> Shared<E> {
         self.journal.get()
     }
 
-    /// Logs that are opened from now on use this journal. Once.
-    pub fn set_journal(&self, journal: Journal<E>) {
-        assert!(self.journal.set(journal).is_ok(), "there is one already");
+    /// Logs that are opened from now on use this journal, and this cache. Once.
+    pub(crate) fn attach(&self, journal: Journal<E>, writeback: Rc<Writeback<E>>) {
+        let is_first = self.journal.set(journal).is_ok() && self.writeback.set(writeback).is_ok();
+        assert!(is_first, "there is one already");
+    }
+
+    pub(crate) fn writeback(&self) -> Option<&Rc<Writeback<E>>> {
+        self.writeback.get()
     }
 }
 
@@ -262,6 +273,7 @@ pub(crate) struct Inner<E: Env> {
     pub shared: Shared<E>,
     /// The log's identity in the journal, if there is one.
     pub registration: Option<Rc<Registration>>,
+    pub write_path: WritePath<E>,
     pub state: RefCell<State<E>>,
     /// The state at the last checkpoint.
     pub checkpoint: Cell<CheckpointState>,
@@ -560,7 +572,7 @@ impl<E: Env> Log<E> {
     pub fn congested_journal(&self) -> Option<&Journal<E>> {
         self.0.shared.journal().filter(|it| {
             it.is_congested()
-                && (self.required() == Durability::Synced || self.0.write_behind().is_some())
+                && (self.required() == Durability::Synced || !self.0.write_path.is_blocking)
         })
     }
 

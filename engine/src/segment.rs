@@ -193,13 +193,8 @@ impl<E: Env> Segment<E> {
         Ok(self.keep(env.open_file(&log_path(dir, self.base), Open::Create).await?))
     }
 
-    /// Either of the two, and blocks the thread meanwhile.
-    pub fn file_blocking(&self, env: &E, dir: &Path, how: Open) -> io::Result<Rc<E::File>> {
-        self.open_file()
-            .map_or_else(|| Ok(self.keep(env.open(&log_path(dir, self.base), how)?)), Ok)
-    }
-
-    fn keep(&self, file: E::File) -> Rc<E::File> {
+    /// Makes this its open file.
+    pub fn keep(&self, file: E::File) -> Rc<E::File> {
         self.is_uncreated.set(false);
         self.file.borrow_mut().insert(Rc::new(file)).clone()
     }

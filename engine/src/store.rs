@@ -6,13 +6,16 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
+use crate::backlog::Backlog;
+use crate::cache::Cache;
 use crate::config::LogConfig;
 use crate::env::real::RealEnv;
-use crate::env::{Env, Trouble};
+use crate::env::{Env, Queue, Trouble};
 use crate::ids::{PartitionIndex, TopicId, TopicPartition};
 use crate::journal::{self, Journal, Outcome, Replayed};
-use crate::log::{Disk, Log, Shared};
+use crate::log::{Disk, Log, Shared, Writeback};
 use crate::wait::Turns;
 
 mod error;
@@ -24,6 +27,9 @@ pub use crate::usage::{Figure, Usage};
 pub use error::StoreError;
 pub use options::{IoMode, StoreOptions};
 pub use records::{OwnedRecord, StoreLog};
+
+/// How often a journal that has found no room tries again.
+const START_PAUSE: Duration = Duration::from_millis(250);
 
 /// One shard's part of a data directory: its journal, its cache, the writes of its logs, and their back-pressure.
 /// Cloning shares it.
@@ -89,6 +95,18 @@ pub fn run<T>(body: impl AsyncFnOnce(RealEnv) -> Result<T, StoreError>) -> Resul
             start(Runtime::Epoll)?
         }
         ran => ran?,
+    }
+}
+
+/// Starts a journal as soon as its volume has room.
+async fn start_with_room<E: Env>(env: E, journal: Journal<E>, disk: Disk) {
+    while !disk.has_failed() {
+        env.sleep_until(env.now().after(START_PAUSE)).await;
+        match journal.start().await {
+            Ok(()) => return disk.look_again(),
+            Err(error) if Trouble::of(&error) != Trouble::Device => {}
+            Err(error) => disk.fail(&format!("starting a journal: {error}")),
+        }
     }
 }
 
@@ -174,31 +192,43 @@ impl<E: Env> Store<E> {
         removed.map_err(self.failed("removing a note in"))
     }
 
-    /// Starts the journal, after which logs may be opened. On a volume without room for even its header, each
-    /// log writes and flushes by itself, and blocks the shard for that.
+    /// Starts the journal, after which logs may be opened. On a volume without room for even its header they refuse
+    /// batches, until the journal has found that room.
     pub async fn start(&self) -> Result<(), StoreError> {
         self.replay().await?;
-        let Inner { env, dir, options, shared, usage, phase, .. } = &*self.0;
         let _turn = self.0.turns.take().await;
-        if phase.get() >= Phase::Started {
+        if self.0.phase.get() >= Phase::Started {
             return self.ensure_started();
         }
-        let create = async {
-            env.create_dir(dir).await?;
-            env.add_volume(dir).await?;
-            let (limits, sizes) =
-                options.sized(env.space(dir).await?, env.prefers_direct_io(dir), usage);
-            Journal::create(env, dir, options.shard.0, &shared.disk, limits, sizes).await
-        };
-        match create.await {
-            Ok(journal) => shared.set_journal(journal),
+        self.build_write_path().await.map_err(self.failed("starting the journal in"))?;
+        self.0.phase.set(Phase::Started);
+        Ok(())
+    }
+
+    /// Gives the logs their back-pressure, their cache, the order of their writes, and their journal.
+    async fn build_write_path(&self) -> io::Result<()> {
+        let Inner { env, dir, options, shared, usage, .. } = &*self.0;
+        env.create_dir(dir).await?;
+        env.add_volume(dir).await?;
+        let (limits, sizes) = options.sized(env.space(dir).await?, usage);
+        let backlog =
+            Backlog::new(&shared.disk, limits.waiting_bytes_max, options.cache_bytes / 4 * 3);
+        let journal =
+            Journal::new(env, (dir, options.shard.0), &shared.disk, (limits, sizes), &backlog);
+        match journal.start().await {
             Err(error) if Trouble::of(&error) == Trouble::Full => {
                 tracing::warn!(dir = %dir.display(),
-                "there is no room for a journal: each partition is flushed by itself")
+                    "there is no room for a journal, and records are refused until there is");
+                env.spawn(
+                    Queue::Storage,
+                    start_with_room(env.clone(), journal.clone(), shared.disk.clone()),
+                );
             }
-            Err(error) => return Err(self.failed("starting the journal in")(error)),
+            started => started?,
         }
-        phase.set(Phase::Started);
+        let cache = Cache::new(env, options.cache_bytes, &backlog, usage);
+        let is_direct = options.io_mode == IoMode::Direct && env.prefers_direct_io(dir);
+        shared.attach(journal, Writeback::new(env, cache, is_direct));
         Ok(())
     }
 
@@ -241,7 +271,7 @@ impl<E: Env> Store<E> {
 
     /// Whether its segments are written by direct I/O. Known once it has started.
     pub fn is_direct(&self) -> bool {
-        self.0.shared.journal().is_some_and(|journal| journal.writeback().is_direct)
+        self.0.shared.writeback().is_some_and(|it| it.is_direct)
     }
 
     /// Its memory and disk space, and the hits of its cache; may be read on any thread.
@@ -263,6 +293,7 @@ impl<E: Env> Store<E> {
             closed =
                 closed.and(journal.close().await.map_err(self.failed("closing the journal in")));
         }
+        self.0.shared.writeback().inspect(|it| it.cache.release());
         closed
     }
 

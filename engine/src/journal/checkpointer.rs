@@ -150,7 +150,7 @@ async fn flush<E: Env>(wal: &Wal<E>, all: Vec<(Rc<Registration>, Mark)>) -> io::
     let whole = Vec::from_iter(whole.filter(|(log, mark)| log.has_reached(Goal::Stored, *mark)));
     patiently(env, || env.sync_volume(data)).await?;
     // XFS empties the device's cache only if it has metadata to commit, and a direct overwrite may leave none.
-    wal.header.file().sync_first().await?;
+    wal.header.created_file().sync_first().await?;
     if is_reliable && !wal.disk.has_failed() {
         whole.iter().for_each(|(log, mark)| log.on_volume_flushed(*mark));
     }

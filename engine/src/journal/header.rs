@@ -1,7 +1,7 @@
 //! A journal's header file. Its parts count only while it exists, and its lock keeps a second journal of
 //! the same name, and any recovery, away.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,52 +21,62 @@ pub(super) struct HeaderFile<E: Env> {
     /// The directory of the journals, and this one's name.
     pub dir: PathBuf,
     pub name: String,
-    file: E::File,
+    /// Present once it is created.
+    file: OnceCell<E::File>,
     stored: Cell<Header>,
     turns: Turns,
-    /// `None` once the file is removed: the name may be another journal's then.
+    /// `None` unless the file exists: the name may be another journal's then.
     path: RefCell<Option<PathBuf>>,
 }
 
 impl<E: Env> HeaderFile<E> {
-    /// Durable when it returns.
-    pub async fn create(
-        env: &E,
-        data: &Path,
-        index: usize,
-        mutant: Option<Mutant>,
-    ) -> io::Result<HeaderFile<E>> {
-        let (dir, name) = (data.join(DIR), index.to_string());
+    pub fn new(env: &E, data: &Path, index: usize, mutant: Option<Mutant>) -> HeaderFile<E> {
         let session = if armed(mutant) == Some(Mutant::ReplayTwice) { 0 } else { env.random() };
-        let (path, header) = (dir.join(&name), Header { session, live_from: [1, 1] });
-        env.create_dir(&dir).await?;
+        HeaderFile {
+            env: env.clone(),
+            data: data.to_owned(),
+            dir: data.join(DIR),
+            name: index.to_string(),
+            file: OnceCell::new(),
+            stored: Header { session, live_from: [1, 1] }.into(),
+            turns: Turns::default(),
+            path: None.into(),
+        }
+    }
+
+    /// Creates the file, unless it has done so. Durable when it returns.
+    pub async fn create(&self) -> io::Result<()> {
+        if self.file().is_some() {
+            return Ok(());
+        }
+        let HeaderFile { env, data, dir, .. } = self;
+        let (path, header) = (dir.join(&self.name), self.stored.get());
+        env.create_dir(dir).await?;
         let file = env.open_file(&path, Open::Create).await?;
         if !file.try_lock() {
             return Err(in_use(&path));
         }
         let stored = async {
             file.write_synced(header.encode(), 0).await?;
-            env.sync_dir(&dir).await?;
+            env.sync_dir(dir).await?;
             env.sync_dir(data).await
         };
         if let Err(error) = stored.await {
             env.remove(&path).await?;
             return Err(error);
         }
-        Ok(HeaderFile {
-            env: env.clone(),
-            data: data.to_owned(),
-            dir,
-            name,
-            file,
-            stored: header.into(),
-            turns: Turns::default(),
-            path: Some(path).into(),
-        })
+        self.file.get_or_init(|| file);
+        self.path.replace(Some(path));
+        Ok(())
     }
 
-    pub fn file(&self) -> &E::File {
-        &self.file
+    pub fn file(&self) -> Option<&E::File> {
+        self.file.get()
+    }
+
+    /// The same for the tasks of the journal.
+    pub fn created_file(&self) -> &E::File {
+        self.file().expect("a journal's tasks begin when it has a header")
     }
 
     pub fn session(&self) -> u64 {
@@ -84,7 +94,8 @@ impl<E: Env> HeaderFile<E> {
         let mut header = self.stored.get();
         assert!(number >= header.live_from[kind as usize], "no frame comes back");
         header.live_from[kind as usize] = number;
-        insist(&self.env, async || self.file.write_synced(header.encode(), 0).await).await?;
+        insist(&self.env, async || self.created_file().write_synced(header.encode(), 0).await)
+            .await?;
         self.stored.set(header);
         Ok(())
     }

@@ -344,7 +344,7 @@ pub(super) async fn wait_for_change<E: Env>(wal: &Wal<E>, until: Option<Instant>
 /// Whether the volume has room for more than the segments of the journaled batches.
 fn is_roomy<E: Env>(wal: &Wal<E>) -> bool {
     let parts_bytes = (wal.parts.borrow().count as u64 + 1) * wal.limits.part_bytes;
-    let space = wal.header.file().space();
+    let space = wal.header.created_file().space();
     space.is_ok_and(|it| it.usable_bytes >= it.reserved_bytes() + ROOMY_BYTES + parts_bytes)
 }
 

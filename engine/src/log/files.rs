@@ -14,7 +14,7 @@ use std::io;
 use std::rc::{Rc, Weak};
 
 use super::{Inner, Log, Shared};
-use crate::env::{Env, File, Open, Queue};
+use crate::env::{Env, File, Queue};
 use crate::segment::Segment;
 use crate::wait::Turns;
 
@@ -154,13 +154,6 @@ impl<E: Env> Inner<E> {
         self.claim.replace(Some(Claim { of, number, writes: 0 }));
     }
 
-    /// The active segment's file, for a blocking write.
-    pub(super) fn file_to_write(&self, active: &Segment<E>) -> io::Result<Rc<E::File>> {
-        let file = active.file_blocking(&self.env, &self.dir, Open::Write)?;
-        self.use_claim();
-        Ok(file)
-    }
-
     /// Counts a write, and takes a claim if the log has none.
     pub(super) fn use_claim(&self) {
         if self.claim.borrow().is_none() {
@@ -183,7 +176,7 @@ impl<E: Env> Inner<E> {
             }
         }
         let file = segment.file(&self.env, &self.dir).await?;
-        if is_new && self.is_direct() && !segment.finished.get() {
+        if is_new && self.writeback().is_direct && !segment.finished.get() {
             // The kernel would cache the zeros behind the batches.
             file.disable_read_ahead();
         }

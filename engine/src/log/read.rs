@@ -105,7 +105,7 @@ impl<E: Env> Log<E> {
     /// Whether the cache has the batch that holds `from`, so that a read copies nothing and does not wait.
     pub fn is_cached(&self, from: Offset) -> bool {
         let segment = self.0.segment_after(None, from).filter(|_| from >= self.start());
-        self.0.shared.journal().is_some() && segment.is_some_and(|it| it.tail.borrow().has(from))
+        segment.is_some_and(|it| it.tail.borrow().has(from))
     }
 
     /// Gives `take` the slices of such a read, and returns the offset for the next one. `None`: it is not cached.
@@ -205,8 +205,10 @@ impl<E: Env> Inner<E> {
         mut take: impl FnMut(Slice, Offset),
     ) -> bool {
         let tail = segment.tail.borrow();
-        let Some(journal) = self.shared.journal().filter(|_| tail.has(from)) else { return false };
-        let cache = &journal.writeback().cache;
+        if !tail.has(from) {
+            return false;
+        }
+        let cache = &self.writeback().cache;
         tail.read(from, limit, |slice, next| {
             take(if cache.on_hit(slice.len()) { slice } else { slice.to_vec().into() }, next);
         });
@@ -215,7 +217,7 @@ impl<E: Env> Inner<E> {
 
     /// Counts bytes that a reader has got from a file.
     pub(super) fn on_missed(&self, bytes: u64) {
-        self.shared.journal().inspect(|it| it.writeback().cache.on_miss(bytes));
+        self.writeback().cache.on_miss(bytes);
     }
 
     /// Starts reading behind a reader that has taken `bytes` up to `pos`, but no block that may still change.

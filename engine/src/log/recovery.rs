@@ -293,6 +293,7 @@ impl<E: Env> Log<E> {
             dir: dir.to_owned(),
             identity,
             shared: shared.clone(),
+            write_path: shared.write_path(env, name.is_some()),
             registration: name.map(|name| Rc::new(Registration::new(name, me.clone()))),
             state: state.into(),
             checkpoint: checkpoint.into(),

@@ -85,8 +85,7 @@ impl<E: Env> Inner<E> {
             let _ = awaited.reach(next).await;
             None
         };
-        let writeback = self.shared.journal()?.writeback();
-        or(is_awaited, async { Some(writeback.permit().await) }).await
+        or(is_awaited, async { Some(self.writeback().permit().await) }).await
     }
 
     /// Creates the next file, does the next write, or trims a file.
@@ -126,7 +125,7 @@ impl<E: Env> Inner<E> {
         let how = if segment.is_uncreated.get() { Open::Create } else { Open::Write };
         let file = self.env.open_file(&log_path(&self.dir, segment.base), how).await?;
         let end = segment.written_bytes();
-        if how == Open::Write && self.is_direct() && !segment.has_had_output.get() {
+        if how == Open::Write && self.writeback().is_direct && !segment.has_had_output.get() {
             // A write of the previous process may have landed after this one's recovery.
             file.await_stale_writes().await;
             if file.size().await? > end {
@@ -134,7 +133,7 @@ impl<E: Env> Inner<E> {
             }
         }
         let later = || io::Error::from(Errno::EAGAIN);
-        match Output::new(file, end, self.is_direct(), self.env.now()).await {
+        match Output::new(file, end, self.writeback().is_direct, self.env.now()).await {
             Ok(_) if segment.is_patching.get() => Err(later()),
             Ok(output) => {
                 segment.failed_reads.set(0);

@@ -17,11 +17,11 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{AppendError, Inner, Log, State, segment_writer};
+use super::{AppendError, Inner, Log, Shared, State, Writeback, segment_writer};
 use crate::batch::{Checked, Header};
 use crate::disk::{ROOMY_BYTES, blocks_added};
 use crate::env::{BLOCK_ALIGN, Env, Queue};
-use crate::journal::{At, Journal, Kind};
+use crate::journal::{At, Journal, Kind, Registration};
 use crate::mutants::{StoreMutant, is_active};
 use crate::progress::{Mark, Position};
 use crate::segment::{SECTOR, Segment};
@@ -50,6 +50,24 @@ impl Default for WriteBehind {
             bulk_bytes: 192 << 10,
             gathered_bytes: 256 << 10,
             delay: Duration::from_millis(200),
+        }
+    }
+}
+
+/// The way of a log's batches to its segments. It is chosen when the log is opened.
+pub(crate) struct WritePath<E: Env> {
+    pub writeback: Rc<Writeback<E>>,
+    pub settings: WriteBehind,
+    /// See [`super::blocking`].
+    pub is_blocking: bool,
+}
+
+impl<E: Env> Shared<E> {
+    /// The path of a log that the journal has a name for, or not.
+    pub(super) fn write_path(&self, env: &E, is_journaled: bool) -> WritePath<E> {
+        match self.write_behind.zip(self.writeback().cloned()).filter(|_| is_journaled) {
+            Some((settings, writeback)) => WritePath { writeback, settings, is_blocking: false },
+            None => WritePath::blocking(env),
         }
     }
 }
@@ -93,41 +111,37 @@ impl<E: Env> Log<E> {
 }
 
 impl<E: Env> Inner<E> {
-    /// The settings and the journal, if this log has a writer.
-    pub(super) fn write_behind(&self) -> Option<(WriteBehind, &Journal<E>)> {
-        self.shared.write_behind.zip(self.shared.journal()).filter(|_| self.registration.is_some())
+    /// The journal, and the log's identity in it.
+    pub(super) fn journal(&self) -> Option<(&Journal<E>, &Rc<Registration>)> {
+        self.shared.journal().zip(self.registration.as_ref())
     }
 
-    /// Whether its segments are written by direct I/O.
-    pub(super) fn is_direct(&self) -> bool {
-        self.write_behind().is_some_and(|(_, journal)| journal.writeback().is_direct)
+    pub(super) fn writeback(&self) -> &Writeback<E> {
+        &self.write_path.writeback
     }
 
     /// Whether the next `len` bytes bypass the journal. So do those behind such bytes that are still
     /// unwritten: a replay after a kill would leave a hole before them.
     pub(super) fn is_bulk(&self, state: &State<E>, len: usize) -> bool {
-        self.write_behind().is_some_and(|(settings, _)| {
-            state.progress.unsynced_bytes() + len as u64 >= settings.bulk_bytes
-                || state.progress.is_loose_in_cache()
-        })
+        state.progress.unsynced_bytes() + len as u64 >= self.write_path.settings.bulk_bytes
+            || state.progress.is_loose_in_cache()
     }
 
     /// Whether later batches could bypass the journal only because the unsynced ones linger in it.
     pub(super) fn is_nearly_bulk(&self, state: &State<E>) -> bool {
-        let bulk_bytes = self.shared.write_behind.map_or(u64::MAX, |it| it.bulk_bytes);
-        state.progress.unsynced_bytes() >= bulk_bytes / 3 * 2
+        state.progress.unsynced_bytes() >= self.write_path.settings.bulk_bytes / 3 * 2
     }
 
     /// Copies batches of `len` bytes to the tail of the active segment, all or none.
     pub(super) fn enqueue<'b>(
         &self,
         state: &mut State<E>,
-        journal: &Journal<E>,
         len: usize,
         batches: impl Iterator<Item = (&'b Header, &'b Checked<'b>)>,
     ) -> io::Result<()> {
         let (segment, mut batches) = (state.active().clone(), batches.peekable());
-        let (writeback, mut pos) = (journal.writeback(), segment.size.get());
+        let (writeback, mut pos) = (self.writeback(), segment.size.get());
+        self.use_claim();
         let base = batches.peek().expect("there is a first one").0.base_offset();
         writeback.cache.make_room(&segment, base, len, writeback.deferred_logs())?;
         // Before the copy: an atomic operation would wait for its stores.
@@ -148,29 +162,27 @@ impl<E: Env> Inner<E> {
     /// Counts the last `len` bytes as backlog until they are flushed. Consumers wait for that, so acks=1 must not run
     /// far ahead.
     pub(super) fn hold_bulk(&self, state: &mut State<E>, len: usize) {
-        if let Some((_, journal)) = self.write_behind() {
-            state.queue.unflushed.push_back((state.progress.appended(), len));
-            journal.backlog().add(len);
-        }
+        state.queue.unflushed.push_back((state.progress.appended(), len));
+        self.writeback().backlog.add(len);
     }
 
     /// The bulk up to a position is flushed, or never will be.
     pub(super) fn release_bulk(&self, to: Position) {
         let unflushed = &mut self.state.borrow_mut().queue.unflushed;
         while let Some((_, len)) = unflushed.pop_front_if(|(end, _)| *end <= to) {
-            self.shared.journal().inspect(|it| it.backlog().remove(len));
+            self.writeback().backlog.remove(len);
         }
     }
 
     /// Has the active segment's file cut to its batches, if it will be more than `slack` bytes longer.
     pub(super) fn trim_active(&self, state: &mut State<E>, slack: u64) {
         let active = state.active().clone();
-        let is_unwritten = active.tail.borrow().unwritten_from().is_some();
+        let is_padded =
+            active.tail.borrow().unwritten_from().is_some() && self.writeback().is_direct;
         let padded = active.size.get().next_multiple_of(BLOCK_ALIGN as u64);
-        let len =
-            active.allocated.get().max(if is_unwritten && self.is_direct() { padded } else { 0 });
+        let len = active.allocated.get().max(if is_padded { padded } else { 0 });
         // An unwritten batch may also have space reserved behind it.
-        let may_grow = is_unwritten && self.is_direct() && slack == 0;
+        let may_grow = is_padded && slack == 0;
         if (len > active.size.get() + slack || may_grow) && !active.wants_trim.replace(true) {
             active.dirty.set(true);
             state.queue.push(&active);
@@ -192,19 +204,20 @@ impl<E: Env> Inner<E> {
 
     /// Starts the writer if enough has gathered, and else defers the new bytes.
     pub(super) fn schedule_writes(&self) {
-        let Some((settings, journal)) = self.write_behind() else { return };
+        let WritePath { writeback, settings, .. } = &self.write_path;
         let mut state = self.state.borrow_mut();
         let deferred = state.progress.deferred_bytes();
         if deferred > 0 && state.queue.ticket.is_none() {
-            state.queue.ticket = Some(journal.writeback().defer(self.strong(), settings.delay));
+            state.queue.ticket = Some(writeback.defer(self.strong(), settings.delay));
         }
         drop(state);
         let usual = settings.gathered_bytes;
+        let frame_bytes = self.shared.journal().map_or(0, Journal::frame_bytes);
         let gathered_bytes =
-            (journal.frame_bytes() / 2).clamp(usual, usual.saturating_mul(GATHERED_TIMES_MAX));
-        let gathered_bytes = gathered_bytes.min(journal.writeback().gathered_bytes_max());
-        if journal.is_under_pressure() {
-            journal.writeback().write_all();
+            (frame_bytes / 2).clamp(usual, usual.saturating_mul(GATHERED_TIMES_MAX));
+        let gathered_bytes = gathered_bytes.min(writeback.gathered_bytes_max());
+        if writeback.backlog.is_mostly_dirty() {
+            writeback.write_all();
         } else if deferred >= self.staggered(gathered_bytes) || self.is_tight() {
             self.start_writing();
         }
@@ -214,7 +227,7 @@ impl<E: Env> Inner<E> {
     pub(super) fn request(&self, state: &mut State<E>, to: Position) {
         state.progress.on_requested(to);
         if let Some(ticket) = state.queue.ticket.take_if(|_| state.progress.deferred_bytes() == 0) {
-            self.shared.journal().inspect(|journal| journal.writeback().unlist(ticket));
+            self.writeback().unlist(ticket);
         }
     }
 
@@ -258,20 +271,19 @@ impl<E: Env> Inner<E> {
     }
 
     pub(super) fn write_soon(&self) {
-        let Some((_, journal)) = self.write_behind() else { return };
-        if !self.put_buffered(journal) {
+        if !self.put_buffered() {
             drop(self.write_out());
         }
     }
 
     /// Gives the buffered journal the batches that do not survive the process yet. Returns whether it took all.
-    fn put_buffered(&self, journal: &Journal<E>) -> bool {
-        let (state, registration) =
-            (&mut *self.state.borrow_mut(), self.registration.as_ref().expect("it has one"));
+    fn put_buffered(&self) -> bool {
+        let state = &mut *self.state.borrow_mut();
         let from = state.progress.unbuffered_from();
         if from >= state.end() || !state.status.is_at_work() {
             return true;
         }
+        let (journal, registration) = self.journal().expect("an unwritten batch has a journal");
         let segment = state.active().clone();
         // A replay creates no file.
         if from < segment.base || segment.is_uncreated.get() {

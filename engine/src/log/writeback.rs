@@ -14,7 +14,6 @@ use super::Inner;
 use crate::backlog::Backlog;
 use crate::cache::Cache;
 use crate::env::{Env, Queue};
-use crate::journal::Sizes;
 use crate::time::Instant;
 use crate::wait::{Turn, Turns};
 
@@ -33,13 +32,13 @@ const AGED_PAUSE_MAX: Duration = Duration::from_millis(20);
 pub(crate) struct Writeback<E: Env> {
     env: E,
     pub cache: Rc<Cache<E>>,
+    pub backlog: Rc<Backlog>,
     /// Segments are written by direct I/O.
     pub is_direct: bool,
     permit: Turns,
     extra_permits: Turns,
     /// Each log that waits for a permit has a clone.
     waiting: Rc<()>,
-    cache_bytes: u64,
     /// The task that watches the list owns it, because the logs own this.
     deferred: RefCell<Weak<Deferred<E>>>,
     tickets: Cell<u64>,
@@ -49,15 +48,15 @@ pub(crate) struct Writeback<E: Env> {
 type Deferred<E> = RefCell<BTreeMap<u64, (Instant, Rc<Inner<E>>)>>;
 
 impl<E: Env> Writeback<E> {
-    pub fn new(env: &E, backlog: &Rc<Backlog>, sizes: &Sizes) -> Rc<Writeback<E>> {
+    pub fn new(env: &E, cache: Rc<Cache<E>>, is_direct: bool) -> Rc<Writeback<E>> {
         Rc::new(Writeback {
             env: env.clone(),
-            cache: Cache::new(env, sizes.cache_bytes, backlog, &sizes.usage),
-            is_direct: sizes.is_direct,
+            backlog: cache.backlog.clone(),
+            cache,
+            is_direct,
             permit: Turns::default(),
             extra_permits: Turns::new(EXTRA_WRITES_MAX),
             waiting: Rc::default(),
-            cache_bytes: sizes.cache_bytes as u64,
             deferred: RefCell::default(),
             tickets: Cell::new(0),
         })
@@ -70,7 +69,8 @@ impl<E: Env> Writeback<E> {
 
     /// The most bytes that each of them may gather, so that all together take a quarter of the cache.
     pub fn gathered_bytes_max(&self) -> u64 {
-        (self.cache_bytes / 4 / self.deferred_logs().max(1) as u64).max(GATHERED_BYTES_MIN)
+        (self.cache.capacity as u64 / 4 / self.deferred_logs().max(1) as u64)
+            .max(GATHERED_BYTES_MIN)
     }
 
     /// Waits for the turn of a write that nobody waits for.
@@ -108,11 +108,6 @@ impl<E: Env> Writeback<E> {
         while let Some((_, log)) = oldest(&list) {
             log.start_writing();
         }
-    }
-
-    /// Gives back the memory of the written batches.
-    pub fn release_memory(&self) {
-        self.cache.release();
     }
 }
 

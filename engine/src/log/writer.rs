@@ -1,4 +1,4 @@
-//! Batches are put into segments here, by a blocking write or through [`super::write_behind`], and
+//! Batches are put into segments here, through [`super::write_behind`] or a [blocking](super::blocking) write, and
 //! errors of the device are handled.
 //!
 //! * A failed write or sync is final for the directory ([`super::Disk`]). Whatever completes after
@@ -8,7 +8,7 @@
 //!
 //! [`Trouble`] tells them apart.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,10 +18,10 @@ use zerocopy::IntoBytes;
 use super::{AppendError, Durability, Inner, Mutant, State, Status};
 use crate::batch::{Checked, Header, Stamp};
 use crate::disk::{DECISION_PERCENT, EMPTY_MARKER_PERCENT, MARKER_PERCENT, blocks_added};
-use crate::env::{Env, File, Open, Queue, Trouble, patiently};
+use crate::env::{Env, Open, Queue, Trouble, patiently};
 use crate::epochs::TooManyEpochs;
 use crate::ids::Offset;
-use crate::journal::{At, Kind};
+use crate::journal::{At, Journal, Kind};
 use crate::progress::Position;
 use crate::segment::index::Index;
 use crate::segment::markers::Ended;
@@ -83,16 +83,13 @@ impl<E: Env> Inner<E> {
         batches: &[(&Checked<'_>, Stamp)],
     ) -> Result<(), PutError> {
         let now = self.env.wall();
-        if self.write_behind().is_some() {
-            self.shared.disk.expire_look(now);
-        }
         let ages = self.may_roll_for_age() && !self.shared.is_crowded_by(state, now);
         let mut rest = batches;
         while let [(first, at), ..] = rest {
             if state.must_roll(state.active().size.get(), first, at.base_offset, (now, ages)) {
                 // A new segment takes an inode, even if its batch is refused.
                 let kept = state.reserve_percent([*first].into_iter());
-                self.ensure_room(state.active(), 0, first.size(), kept)?;
+                self.ensure_room(state.active(), 0, first.size(), (kept, now))?;
                 self.roll(state)?;
             }
             let segment = state.active().clone();
@@ -134,7 +131,7 @@ impl<E: Env> Inner<E> {
         let end = at.base_offset.plus(u64::from(last.last_offset_delta()) + 1);
         let kept = state.reserve_percent(run.iter().map(|(batch, _)| *batch));
         let pos = segment.size.get();
-        self.ensure_room(segment, pos, len, kept)?;
+        self.ensure_room(segment, pos, len, (kept, now))?;
         // The records go from the request to the cache. Only their headers are made anew.
         let headers: SmallVec<[Header; 4]> =
             run.iter().map(|(batch, at)| batch.stamped(*at)).collect();
@@ -142,17 +139,14 @@ impl<E: Env> Inner<E> {
         let parts = || stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
         let needs_sync = state.required() == Durability::Synced;
         let (base, may_journal) = (state.end(), needs_sync && !self.is_bulk(state, len));
-        match self.write_behind() {
-            Some((_, journal)) => {
-                self.use_claim();
-                self.enqueue(state, journal, len, stamped())?;
-            }
-            None => self.write_through(state, segment, end, parts())?,
+        match self.write_path.is_blocking {
+            true => self.write_through(state, segment, end, parts())?,
+            false => self.enqueue(state, len, stamped())?,
         }
         stamped().fold(base, |from, (header, batch)| state.note(segment, from, header, batch, now));
         let mut unjournaled = segment.unjournaled.borrow_mut();
         let before = unjournaled.before(pos);
-        let journal = self.shared.journal().zip(self.registration.as_ref()).filter(|_| may_journal);
+        let journal = self.journal().filter(|_| may_journal);
         let journal = journal.filter(|(journal, registration)| {
             let at = At { segment: segment.base, pos: pos - before.len() as u64, end };
             let own = stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
@@ -179,48 +173,25 @@ impl<E: Env> Inner<E> {
         Ok(())
     }
 
-    /// Writes at the end of a segment before it returns, all or nothing.
-    fn write_through<'b>(
-        &self,
-        state: &mut State<E>,
-        segment: &Segment<E>,
-        end: Offset,
-        parts: impl Iterator<Item = &'b [u8]>,
-    ) -> io::Result<()> {
-        let parts = &mut Vec::from_iter(parts.map(IoSlice::new));
-        let file = self.file_to_write(segment)?;
-        let pos = segment.size.get();
-        let len: usize = parts.iter().map(|part| part.len()).sum();
-        if let Err(error) = file.put_gathered(parts, pos) {
-            if file.len()? > pos && !self.shared.bounds.has(Mutant::KeepRefused) {
-                // The remains of this write must not follow the next batch, nor come back.
-                file.truncate(pos)?;
-                segment.dirty.set(true);
-                state.progress.on_refused();
-                state.watches.show_stored(&state.progress);
-            }
-            return Err(error);
-        }
-        state.progress.on_appended(end, len as u64);
-        state.progress.on_stored(len as u64, end);
-        state.watches.show_stored(&state.progress);
-        segment.checked.on_append(pos..pos + len as u64);
-        let synced = state.required() == Durability::Synced;
-        file.begin_write_back(if synced { WRITE_BACK_SYNCED_BYTES } else { WRITE_BACK_BYTES });
-        Ok(())
-    }
-
     /// Fails unless `len` bytes at `pos` leave `kept` percent of the reserve. One byte may begin a block.
-    fn ensure_room(&self, active: &Segment<E>, pos: u64, len: usize, kept: u8) -> io::Result<()> {
+    fn ensure_room(
+        &self,
+        active: &Segment<E>,
+        pos: u64,
+        len: usize,
+        (kept, now): (u8, Timestamp),
+    ) -> io::Result<()> {
         let added = blocks_added(pos..pos + len as u64);
         let has_room = |file: &E::File| {
             self.shared.disk.has_room(file, &self.dir, added.max(len as u64), kept)
         };
-        let fits = match self.write_behind() {
-            Some((_, journal)) => (kept == 0 && added == 0) || has_room(journal.file()),
-            None => {
-                kept == 0 || has_room(&*active.file_blocking(&self.env, &self.dir, Open::Write)?)
-            }
+        let fits = if self.write_path.is_blocking {
+            kept == 0 || has_room(&*self.file_blocking(active, Open::Write)?)
+        } else {
+            self.shared.disk.expire_look(now);
+            // A journal without a file waits for room itself.
+            let file = self.shared.journal().and_then(Journal::file);
+            file.is_some_and(|file| (kept == 0 && added == 0) || has_room(file))
         };
         if fits { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
@@ -231,15 +202,15 @@ impl<E: Env> Inner<E> {
             return Ok(());
         }
         let segment = Segment::new(state.end(), 0);
-        if self.write_behind().is_some() {
+        if self.write_path.is_blocking {
+            self.file_blocking(&segment, Open::Create)?;
+            // Retention rolls logs that nobody writes to.
+            segment.close();
+        } else {
             self.trim_active(state, 0);
             segment.is_uncreated.set(true);
             state.queue.push(&segment);
             state.progress.on_file_change();
-        } else {
-            segment.file_blocking(&self.env, &self.dir, Open::Create)?;
-            // Retention rolls logs that nobody writes to.
-            segment.close();
         }
         *segment.index.borrow_mut() = Some(Index::new(state.config.index_interval_bytes));
         self.shared.on_closed(state.active());

@@ -66,12 +66,7 @@ impl Default for StoreOptions {
 
 impl StoreOptions {
     /// The journal's settings on a volume with this space.
-    pub(super) fn sized(
-        &self,
-        space: Space,
-        prefers_direct: bool,
-        usage: &Arc<Usage>,
-    ) -> (Limits, Sizes) {
+    pub(super) fn sized(&self, space: Space, usage: &Arc<Usage>) -> (Limits, Sizes) {
         let of_volume = Some(space.total_bytes / VOLUME_SHARE).filter(|bytes| *bytes > 0);
         let all = self.journal_bytes.min(of_volume.unwrap_or(u64::MAX));
         let own = all / self.shard.1 as u64;
@@ -80,9 +75,6 @@ impl StoreOptions {
         let sizes = Sizes {
             // By kind. The buffered journal holds batches for long only where nothing is synced.
             parts_max: [own / 4 * 3, own / 4].map(|it| ((it / part_bytes) as usize).max(PARTS_MIN)),
-            cache_bytes: self.cache_bytes,
-            dirty_bytes_max: self.cache_bytes / 4 * 3,
-            is_direct: self.io_mode == IoMode::Direct && prefers_direct,
             usage: usage.clone(),
         };
         (Limits { part_bytes, ..self.journal }, sizes)
@@ -94,7 +86,7 @@ fn the_shards_divide_the_bound_of_a_device() {
     let journals = |shards: usize, total_bytes: u64| {
         let space = Space { total_bytes, usable_bytes: 0, total_files: 0, usable_files: 0 };
         let options = StoreOptions { shard: (0, shards), ..StoreOptions::default() };
-        let (limits, sizes) = options.sized(space, true, &Arc::default());
+        let (limits, sizes) = options.sized(space, &Arc::default());
         (shards * sizes.parts_max.iter().sum::<usize>()) as u64 * limits.part_bytes
     };
     assert_eq!([1, 4, 32].map(|shards| journals(shards, 1 << 40)), [1 << 30; 3]);
