@@ -43,7 +43,7 @@ pub(super) struct Contact {
 enum Peer {
     Silent,
     Refuses,
-    /// The leaders and epochs that it knows, if it takes this broker for fenced.
+    /// The leaders and epochs that it knows, if it takes this broker for fenced, or this one has resigned.
     Answers(BTreeMap<TopicPartition, (Option<BrokerId>, LeaderEpoch)>),
 }
 
@@ -140,7 +140,7 @@ async fn survey<E: NetEnv>(
     let each = topics.iter().map(|(&other, topics)| async move {
         (
             other,
-            in_time(shard, until, ask(shard, other, topics, patience))
+            in_time(shard, until, ask(shard, other, topics, patience, !before.is_empty()))
                 .await
                 .unwrap_or(Peer::Silent),
         )
@@ -180,6 +180,7 @@ async fn ask<E: NetEnv>(
     other: BrokerId,
     topics: &BTreeSet<TopicId>,
     patience: Duration,
+    has_resigned: bool,
 ) -> Peer {
     let call = async |topics: &[RequestTopic<'_>]| {
         let request = MetadataRequest {
@@ -198,25 +199,22 @@ async fn ask<E: NetEnv>(
     let is_listed =
         |it: MetadataResponse<'_>| it.brokers.iter().any(|it| it.node_id == shard.options().me.0);
     let mut leaders = BTreeMap::new();
-    if frame.decode(METADATA_VERSION).is_ok_and(|it| !is_listed(it))
-        && let topics = topics.iter().map(|&topic_id| RequestTopic { topic_id, name: None })
-        && let Ok(frame) = call(&Vec::from_iter(topics)).await
-        && let Ok(response) = frame.decode::<MetadataResponse<'_>>(METADATA_VERSION)
-    {
-        for topic in response.topics.iter() {
-            leaders.extend(topic.partitions.iter().map(|it| {
-                let id = TopicPartition {
-                    topic: topic.topic_id,
-                    partition: PartitionIndex(it.partition_index),
-                };
-                (
-                    id,
-                    (
-                        (it.leader_id >= 0).then_some(BrokerId(it.leader_id)),
-                        LeaderEpoch(it.leader_epoch),
-                    ),
-                )
-            }));
+    // A heartbeat may have unfenced this broker before its metadata names the successors.
+    if !has_resigned && !frame.decode(METADATA_VERSION).is_ok_and(|it| !is_listed(it)) {
+        return Peer::Answers(leaders);
+    }
+    // A successor is likely, so half an answer is none.
+    let topics = topics.iter().map(|&topic_id| RequestTopic { topic_id, name: None });
+    let Ok(frame) = call(&Vec::from_iter(topics)).await else { return Peer::Silent };
+    let Ok(response) = frame.decode::<MetadataResponse<'_>>(METADATA_VERSION) else {
+        return Peer::Silent;
+    };
+    for topic in response.topics.iter() {
+        for it in topic.partitions.iter() {
+            let partition = PartitionIndex(it.partition_index);
+            let leader = (it.leader_id >= 0).then_some(BrokerId(it.leader_id));
+            let id = TopicPartition { topic: topic.topic_id, partition };
+            leaders.insert(id, (leader, LeaderEpoch(it.leader_epoch)));
         }
     }
     Peer::Answers(leaders)
