@@ -84,11 +84,17 @@ enum Phase {
     Closed,
 }
 
-/// Runs `body` on the calling thread as one shard: on io_uring, or on epoll where that is forbidden.
+/// Runs `body` on the calling thread as one shard: on io_uring, or on epoll where that is forbidden. When it returns,
+/// all tasks are dropped. A store that is still open then ends as in a crash, and its directory can be opened again.
 pub fn run<T>(body: impl AsyncFnOnce(RealEnv) -> Result<T, StoreError>) -> Result<T, StoreError> {
     use crate::env::real::{self, Runtime, StartError};
     let body = Cell::new(Some(body));
-    let start = |runtime| real::run(runtime, |env| body.take().expect("it runs once")(env));
+    let start = |runtime| {
+        real::run(runtime, |env| {
+            env.clean_up_at_end();
+            body.take().expect("it runs once")(env)
+        })
+    };
     match start(Runtime::Uring) {
         Err(StartError::Executor { source, .. }) => {
             tracing::warn!(error = %source, "io_uring cannot be used; this shard runs on epoll");

@@ -30,7 +30,7 @@ impl Slice {
 
     /// The bytes at `range` of this slice, in the same memory.
     pub fn part(&self, range: Range<usize>) -> Slice {
-        assert!(range.end <= self.len(), "the part lies inside");
+        assert!(range.start <= range.end && range.end <= self.len(), "the part lies inside");
         let from = self.range.start;
         Slice { memory: self.memory.clone(), range: from + range.start..from + range.end }
     }
@@ -165,5 +165,12 @@ mod tests {
         let mut part = Slice::from((0..100).collect::<Vec<u8>>()).part(5..20).part(1..3);
         part.shrink();
         assert_eq!(part.into_buffer().unwrap(), [6, 7]);
+    }
+
+    #[test]
+    #[should_panic(expected = "the part lies inside")]
+    fn a_part_cannot_wrap_around_to_earlier_bytes() {
+        let start = std::hint::black_box(usize::MAX);
+        Slice::from(vec![0; 9]).part(5..9).part(start..1);
     }
 }

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use engine::env::real::{self, RealEnv, Runtime};
+use engine::ids::Offset;
 use engine::store::IoMode;
 use engine::{Store, StoreError, StoreOptions};
 use futures_lite::future::{yield_now, zip};
@@ -77,4 +78,22 @@ fn a_second_store_does_not_take_a_directory_that_is_in_use() {
         Store::open(&env, dir.path()).await?.close().await
     })
     .unwrap();
+}
+
+#[test]
+fn a_run_that_ends_early_gives_its_directory_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = engine::run(async |env| {
+        let store = Store::open(&env, dir.path()).await?;
+        let log = store.log("greetings").await?;
+        log.append(["one", "two"]).await?;
+        log.sync().await?;
+        store.log("../not a name").await.map(drop)
+    });
+    assert!(matches!(first, Err(StoreError::Name { .. })));
+    let second = engine::run(async |env| {
+        let log = Store::open(&env, dir.path()).await?.log("greetings").await?;
+        log.read(Offset::ZERO).await
+    });
+    assert_eq!(second.unwrap().len(), 2);
 }

@@ -427,3 +427,31 @@ fn reserved_space_does_not_hide_an_older_copy_of_a_segment() {
         });
     }
 }
+
+#[test]
+fn a_store_that_starts_on_a_full_volume_gets_its_journal_once_there_is_room() {
+    let (sim, records) =
+        (Sim::new(1), async |log: &StoreLog<SimEnv>| log.read(Offset::ZERO).await.unwrap().len());
+    let node = sim.node();
+    live(&node, options(), async |_, store| {
+        write(&store.log("t").await.unwrap(), b"before").await;
+        store.close().await.unwrap();
+    });
+    node.disk().set_capacity(Some(node.disk().used()));
+    live(&node, options(), async |env, store| {
+        let log = store.log("t").await.unwrap();
+        sleep(env, 2).await;
+        let refused = log.append(["refused"]).await;
+        assert!(matches!(refused, Err(StoreError::Append(engine::log::AppendError::NoSpace))));
+        assert_eq!(records(&log).await, 1);
+        node.disk().set_capacity(None);
+        sleep(env, 1).await;
+        write(&log, b"journaled").await;
+        let places = files_with(&node, b"journaled");
+        assert!(matches!(&places[..], [only] if only.starts_with("/data/journal/")), "{places:?}");
+    });
+    node.end(End::PowerCut);
+    live(&node, options(), async |_, store| {
+        assert_eq!(records(&store.log("t").await.unwrap()).await, 2);
+    });
+}

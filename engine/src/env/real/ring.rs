@@ -305,8 +305,10 @@ impl<T> Op<'_, T> {
     }
 
     fn take_completed(&mut self) -> Option<(io::Result<usize>, T)> {
+        // Its slot may be another operation's by now.
+        assert!(self.resources.is_some(), "an operation is not polled after it is ready");
         let Slot::Completed(result) = self.ring.slots.borrow()[self.key] else { return None };
-        let resources = self.resources.take().expect("not polled after it is ready");
+        let resources = self.resources.take()?;
         self.ring.release(self.key);
         Some((result_of(result), resources))
     }
@@ -363,6 +365,17 @@ mod tests {
             // A sleep may also end for nothing, but the ring does not spin.
             assert!((0..5).any(|_| ring.enter(None) == 1) && woken.take_completed().is_some());
         }
+    }
+
+    #[test]
+    #[should_panic(expected = "not polled after it is ready")]
+    fn a_finished_operation_does_not_touch_its_old_slot() {
+        let (ring, context) = (Ring::new().unwrap(), &mut Context::from_waker(Waker::noop()));
+        // SAFETY: the entry names no memory.
+        let mut nop = unsafe { ring.start(opcode::Nop::new().build(), ()) };
+        ring.enter(None);
+        assert!(Pin::new(&mut nop).poll(context).is_ready());
+        let _ = Pin::new(&mut nop).poll(context);
     }
 
     #[test]
