@@ -27,6 +27,19 @@ pub trait Gathered: 'static {
     fn parts(&self) -> impl Iterator<Item = &[u8]>;
 }
 
+/// Bytes in one part.
+pub(crate) struct Contiguous(pub Vec<u8>);
+
+impl Gathered for Contiguous {
+    fn parts(&self) -> impl Iterator<Item = &[u8]> {
+        std::iter::once(&*self.0)
+    }
+}
+
+fn slices_of(bytes: &impl Gathered) -> smallvec::SmallVec<[IoSlice<'_>; 8]> {
+    bytes.parts().map(IoSlice::new).collect()
+}
+
 /// One connection. One task may read while another writes, both through `&self`; two tasks must
 /// not read, or write, at the same time.
 ///
@@ -51,6 +64,12 @@ pub trait Stream: 'static {
     /// Writes all `parts` in order, without copying them. A dropped write may have sent any prefix,
     /// so the stream can then only be closed.
     fn write_all(&self, parts: &[IoSlice<'_>]) -> impl Future<Output = io::Result<()>>;
+    /// The same for bytes that the write owns, in any number of parts. A ring can take only those: a future
+    /// that borrows its bytes may be leaked while the kernel reads them.
+    #[doc(hidden)]
+    fn write_owned<G: Gathered>(&self, bytes: G) -> impl Future<Output = io::Result<()>> {
+        async move { self.write_all(&slices_of(&bytes)).await }
+    }
     /// Writes `bytes` without making the caller wait, or gives them back for [`Stream::write_all`]. Later
     /// writes follow them, and report their failure. Only after [`Stream::flush`] does a close deliver them.
     fn post<G: Gathered>(&self, bytes: G) -> Result<(), G> {

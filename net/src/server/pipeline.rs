@@ -518,7 +518,7 @@ impl<E: NetEnv> Connection<E> {
     }
 
     /// Writes responses of so many `bytes`, and shows the guard their progress and their files.
-    async fn write(&self, answers: &[Outgoing], bytes: usize) -> std::io::Result<()> {
+    async fn write(&self, answers: Answers, bytes: usize) -> std::io::Result<()> {
         let mut memory = bytes;
         for region in answers.iter().flat_map(Outgoing::regions) {
             // Its bytes are in the page cache. It takes a descriptor, and with TLS a buffer.
@@ -527,7 +527,7 @@ impl<E: NetEnv> Connection<E> {
             self.sent_files.borrow_mut().push(region.clone());
         }
         let _held = self.account.hold(memory);
-        let written = self.watched(pin!(self.channel.write_frames(answers))).await;
+        let written = self.watched(pin!(self.channel.send_frames(answers))).await;
         self.sent_files.take();
         written
     }
@@ -563,7 +563,7 @@ impl<E: NetEnv> Connection<E> {
                 answers.extend(unposted);
             }
             if !answers.is_empty() {
-                self.write(&answers, bytes).await?;
+                self.write(answers, bytes).await?;
             }
             self.times.active.set(self.shard.took(key, Stage::Send, ready));
             self.shard.metrics().sent(bytes);

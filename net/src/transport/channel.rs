@@ -10,7 +10,7 @@ use engine::wait::Permit;
 use security::rustls;
 use smallvec::SmallVec;
 
-use crate::env::{Gathered, NetEnv, Stream};
+use crate::env::{Contiguous, Gathered, NetEnv, Stream};
 use crate::limits::Tenant;
 use crate::transport::inbox::Inbox;
 use crate::wire::{Outgoing, Run};
@@ -27,14 +27,14 @@ const STEP_BYTES: usize = 64 << 10;
 const POSTED_BYTES_MAX: usize = 32 << 10;
 const POSTED_RUNS_MAX: usize = 256;
 
-/// A frame without a run in a file.
-struct InMemory(Outgoing);
+/// Frames without a run in a file.
+struct InMemory<F>(F);
 
-impl Gathered for InMemory {
+impl<F: AsRef<[Outgoing]> + 'static> Gathered for InMemory<F> {
     fn parts(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.runs().map(|run| match run {
+        self.0.as_ref().iter().flat_map(Outgoing::runs).map(|run| match run {
             Run::Memory(bytes) => bytes,
-            Run::File(_) => unreachable!("such a frame is not posted"),
+            Run::File(_) => unreachable!("such a frame is sent in steps"),
         })
     }
 }
@@ -158,7 +158,7 @@ impl<E: NetEnv> Channel<E> {
             if encrypted.is_empty() {
                 return Err(io::ErrorKind::WriteZero.into());
             }
-            self.socket.write_all(&[IoSlice::new(&encrypted)]).await?;
+            self.socket.write_owned(Contiguous(encrypted)).await?;
         }
         Ok(())
     }
@@ -169,7 +169,19 @@ impl<E: NetEnv> Channel<E> {
         if !is_short || self.tls.borrow().is_some() || frame.regions().next().is_some() {
             return Some(frame);
         }
-        self.socket.post(InMemory(frame)).err().map(|InMemory(frame)| frame)
+        self.socket.post(InMemory([frame])).err().map(|InMemory([frame])| frame)
+    }
+
+    /// Like [`Channel::write_frames`], and through the ring where they need no further step.
+    pub(crate) async fn send_frames(
+        &self,
+        frames: impl AsRef<[Outgoing]> + 'static,
+    ) -> io::Result<()> {
+        let has_file = frames.as_ref().iter().any(|it| it.regions().next().is_some());
+        match has_file || self.tls.borrow().is_some() {
+            true => self.write_frames(frames.as_ref()).await,
+            false => self.socket.write_owned(InMemory(frames)).await,
+        }
     }
 
     /// Writes frames from where their bytes lie.

@@ -260,7 +260,7 @@ impl<E: NetEnv> Sending<E> {
     /// The same without waiting for the socket, if it can. The request may be lost when both sides are dropped.
     pub(crate) async fn post(&mut self, frame: Encoded) -> Result<(), LinkError> {
         if let Some(frame) = self.stream.post(frame.into()) {
-            self.stream.write_frames(&[frame]).await?;
+            self.stream.send_frames([frame]).await?;
         }
         Ok(())
     }

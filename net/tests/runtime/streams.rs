@@ -254,6 +254,19 @@ impl Gathered for Chunks {
     }
 }
 
+/// Once a write's future is leaked, its bytes are the caller's again.
+async fn leaked_writes<E: NetEnv>(env: E, listener: E::Listener) {
+    let (near, far) = pair(&env, &listener).await;
+    let mut buffer = bytes(0, KIB);
+    let parts = [IoSlice::new(&buffer)];
+    let mut leaked = std::mem::ManuallyDrop::new(Box::pin(near.write_all(&parts)));
+    poll_once(&mut *leaked).await;
+    buffer.fill(0);
+    pause(&env, 20).await;
+    near.shutdown(Shutdown::Write);
+    assert!(read_all(&env, &far).await <= KIB);
+}
+
 /// Posts and writes arrive whole and in order, also through a socket that is full.
 async fn posts_in_order<E: NetEnv>(env: E, listener: E::Listener) {
     let (near, far) = pair(&env, &listener).await;
@@ -265,7 +278,7 @@ async fn posts_in_order<E: NetEnv>(env: E, listener: E::Listener) {
                 near.flush().await.unwrap();
             }
             if let Err(back) = near.post(Chunks(bytes(pos, len), 100 + below(&env, len))) {
-                write(&near, &back.0).await.unwrap();
+                near.write_owned(back).await.unwrap();
             }
             pos += len;
         }
@@ -440,7 +453,7 @@ mod sim {
 
     suite! { on_a_node:
         full_duplex gathered_writes half_close endings_release_readers reset back_pressure
-        half_closed_readers posts_in_order
+        half_closed_readers posts_in_order leaked_writes
         dropped_reads refused many_connections lanes_in_order
     }
 }
@@ -462,7 +475,7 @@ mod epoll {
 
     suite! { on_a_shard:
         full_duplex gathered_writes half_close endings_release_readers reset back_pressure
-        half_closed_readers posts_in_order
+        half_closed_readers posts_in_order leaked_writes
         dropped_reads refused many_connections lanes_in_order
     }
 }
@@ -486,7 +499,7 @@ mod uring {
 
     suite! { on_a_shard:
         full_duplex gathered_writes half_close endings_release_readers reset back_pressure
-        half_closed_readers posts_in_order
+        half_closed_readers posts_in_order leaked_writes
         dropped_reads refused many_connections lanes_in_order
     }
 

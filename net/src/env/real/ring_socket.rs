@@ -16,8 +16,8 @@ use nix::errno::Errno;
 use nix::poll::PollFlags;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, connect, socket};
 
-use super::socket::waits;
-use crate::env::Gathered;
+use super::socket::{Cursor, waits};
+use crate::env::{Contiguous, Gathered, slices_of};
 
 /// The pause between two attempts to send to a peer that has closed its half. A poll of io_uring
 /// reports that state at once, whatever it was asked for.
@@ -119,20 +119,20 @@ impl RingSocket {
         self.read(&mut buffer[range]).await
     }
 
-    /// Sends as [`Ring::send`] does. If the socket is full, waits for room and returns 0.
+    /// Sends all of `bytes` but the first `skip`.
     #[allow(unsafe_code)]
-    pub async fn send(
-        &self,
-        parts: &[IoSlice<'_>],
-        skip: usize,
-        has_more: bool,
-    ) -> io::Result<usize> {
-        // SAFETY: a stream's writes are awaited in the task that owns their bytes. A task that is
-        // never polled again keeps both.
-        match unsafe { self.ring().send(self.stream.as_fd(), parts, skip, has_more) }.await {
-            Err(error) if waits(&error) => self.writable().await.map(|()| 0),
-            sent => sent,
+    pub async fn send_all(self: Rc<Self>, bytes: impl Gathered, skip: usize) -> io::Result<()> {
+        let (socket, parts) = (self.stream.as_fd(), slices_of(&bytes));
+        let mut at = Cursor::new(&parts);
+        at.advance(&parts, skip);
+        while at.part < parts.len() {
+            // SAFETY: this future owns the socket and the bytes, and is pinned. If it is leaked, so are they.
+            match unsafe { self.ring().send(socket, &parts[at.part..], at.byte, false) }.await {
+                Err(error) if waits(&error) => self.writable().await?,
+                sent => at.advance(&parts, sent?),
+            }
         }
+        Ok(())
     }
 
     /// See [`Stream::post`](crate::env::Stream::post).
@@ -146,15 +146,9 @@ impl RingSocket {
     }
 
     /// Sends the rest of a post that has found the socket full.
-    fn finish_post(self: Rc<Self>, bytes: Vec<u8>, mut sent: usize) {
+    fn finish_post(self: Rc<Self>, bytes: Vec<u8>, sent: usize) {
         self.env.clone().spawn(Queue::Request, async move {
-            while sent < bytes.len() {
-                match self.send(&[IoSlice::new(&bytes)], sent, false).await {
-                    Ok(more) => sent += more,
-                    Err(error) => return self.end_post(Err(error)),
-                }
-            }
-            self.end_post(Ok(()));
+            self.end_post(self.clone().send_all(Contiguous(bytes), sent).await);
         });
     }
 

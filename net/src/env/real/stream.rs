@@ -17,7 +17,7 @@ use tokio::io::unix::AsyncFd;
 use super::ring_socket::RingSocket;
 use super::socket::{self, Cursor, send_some, waits};
 use crate::env::port::Accepted;
-use crate::env::{Gathered, Stream};
+use crate::env::{Gathered, Stream, slices_of};
 
 /// One connection. Reader and writer share it.
 pub struct RealStream {
@@ -68,15 +68,12 @@ impl RealStream {
         RealStream { env: env.clone(), socket, fd, peer }
     }
 
-    /// Sends all parts. With `has_more`, the last packet waits for the next bytes.
+    /// Sends all parts by system calls of its own. With `has_more`, the last packet waits for the next bytes.
     async fn send_all(&self, parts: &[IoSlice<'_>], has_more: bool) -> io::Result<()> {
         self.flush().await?;
         let mut at = Cursor::new(parts);
         while at.part < parts.len() {
-            let sent = match &self.socket {
-                Socket::Epoll(_) => self.send(|| send_some(self.fd, parts, &at, has_more)).await?,
-                Socket::Uring(socket) => socket.send(&parts[at.part..], at.byte, has_more).await?,
-            };
+            let sent = self.send(|| send_some(self.fd, parts, &at, has_more)).await?;
             at.advance(parts, sent);
         }
         Ok(())
@@ -158,6 +155,14 @@ impl Stream for RealStream {
 
     async fn write_all(&self, parts: &[IoSlice<'_>]) -> io::Result<()> {
         self.send_all(parts, false).await
+    }
+
+    async fn write_owned<G: Gathered>(&self, bytes: G) -> io::Result<()> {
+        let Socket::Uring(socket) = &self.socket else {
+            return self.write_all(&slices_of(&bytes)).await;
+        };
+        self.flush().await?;
+        socket.clone().send_all(bytes, 0).await
     }
 
     fn post<G: Gathered>(&self, bytes: G) -> Result<(), G> {
