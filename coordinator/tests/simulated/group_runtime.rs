@@ -12,6 +12,7 @@ use coordinator::group::request::*;
 use coordinator::group::{GroupConfig, Groups};
 use coordinator::journal::{Journal, ProposeError};
 use coordinator::runtime::{RequestError, Runtime};
+use engine::Store;
 use engine::batch::{BatchBuilder, Marker, NewRecord, Producer, check_trusted};
 use engine::config::LogConfig;
 use engine::env::sim::{End, Sim, SimEnv};
@@ -19,7 +20,7 @@ use engine::env::{Env, Queue};
 use engine::ids::{
     BrokerId, LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition,
 };
-use engine::log::{Bounds, Log, Shared};
+use engine::log::Log;
 use engine::time::Timestamp;
 use futures_lite::future::{poll_once, zip};
 use replication::Acks;
@@ -43,10 +44,11 @@ fn config(min_insync_replicas: u32) -> Rc<LogConfig> {
 }
 
 async fn partition(env: &SimEnv) -> Partition<SimEnv> {
-    let shared = Shared::new(Bounds::default());
+    let store = Store::open(env, "/data").await.unwrap();
     let identity =
         TopicPartition { topic: TopicId::from_bytes([1; 16]), partition: PartitionIndex(0) };
-    let opened = Log::open(env, Path::new("/offsets"), identity, config(1), &shared).await;
+    let opened =
+        Log::open(env, Path::new("/data/offsets"), identity, config(1), store.shared()).await;
     let log = opened.unwrap().0;
     Partition::open(env, log, ME, ReplicationConfig::default(), &Notices::default())
 }

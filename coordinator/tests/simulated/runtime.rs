@@ -11,11 +11,12 @@ use coordinator::config::{ANSWERS_AT_ONCE_MAX, BATCH_BYTES_MAX, REQUESTS_WAITING
 use coordinator::journal::{Journal, ProposeError};
 use coordinator::machine::{Machine, Observed, Outcome, Stored, Token};
 use coordinator::runtime::{RequestError, Runtime};
+use engine::Store;
 use engine::config::LogConfig;
 use engine::env::sim::{Sim, SimEnv};
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
-use engine::log::{Bounds, Log, Shared};
+use engine::log::Log;
 use engine::time::Instant;
 use futures_lite::future::{or, poll_once, zip};
 use replication::partition::Partition;
@@ -135,7 +136,7 @@ impl Machine for Sum {
 }
 
 async fn open(env: &SimEnv) -> (Runtime<SimEnv, Sum>, Journal<SimEnv>) {
-    let shared = Shared::new(Bounds::default());
+    let store = Store::open(env, "/data").await.unwrap();
     let config = LogConfig {
         message_bytes_max: BATCH_BYTES_MAX,
         retention_ms: None,
@@ -144,7 +145,9 @@ async fn open(env: &SimEnv) -> (Runtime<SimEnv, Sum>, Journal<SimEnv>) {
     let identity =
         TopicPartition { topic: TopicId::from_bytes([1; 16]), partition: PartitionIndex(0) };
     let (log, _) =
-        Log::open(env, Path::new("/sum"), identity, Rc::new(config), &shared).await.unwrap();
+        Log::open(env, Path::new("/data/sum"), identity, Rc::new(config), store.shared())
+            .await
+            .unwrap();
     let me = BrokerId(1);
     let journal = Journal::new(Partition::lead(env, log, me, LeaderEpoch(0), &[me]));
     let runtime = Runtime::lead(env, journal.clone(), Duration::from_secs(1));

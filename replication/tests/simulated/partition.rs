@@ -9,6 +9,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use engine::Store;
 use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, batches, check_trusted};
 use engine::config::LogConfig;
 use engine::env::sim::{End, Fault, Node, OpKind, Random, Sim, SimEnv, seeds};
@@ -17,7 +18,7 @@ use engine::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
     TopicPartition,
 };
-use engine::log::{AppendError, Bounds, Cleaner, Log, Shared};
+use engine::log::{AppendError, Cleaner, Log, Shared};
 use engine::producers::{ProducerError, RETRY_MS};
 use engine::time::{Agreed, Clock, Timestamp};
 use replication::messages::{FetchPart, Position, ReplicaFetch};
@@ -26,7 +27,7 @@ use replication::role::{Assignment, Change, PartitionEpoch};
 use replication::{Acks, Guard, Isolation, Marker, Partition, Ticket, Verification};
 
 const ME: BrokerId = BrokerId(1);
-const DIR: &str = "/t/0";
+const DIR: &str = "/data/t/0";
 
 fn each_seed(run: impl Fn(u64) + Sync) {
     seeds::all(seeds::chosen(300), |seed| {
@@ -53,6 +54,10 @@ struct World {
     next: Rc<Cell<u64>>,
 }
 
+async fn store(env: &SimEnv) -> Shared<SimEnv> {
+    Store::open(env, "/data").await.unwrap().shared().clone()
+}
+
 async fn open(env: &SimEnv, config: LogConfig, shared: &Shared<SimEnv>) -> Partition<SimEnv> {
     let topic = TopicId::from_bytes([1; 16]);
     let identity = TopicPartition { topic, partition: PartitionIndex(0) };
@@ -68,7 +73,7 @@ impl World {
             flush_ms: random.chance(1, 2).then_some(20),
             ..LogConfig::default()
         };
-        let shared = Shared::new(Bounds::default());
+        let shared = store(&env).await;
         let partition = open(&env, config, &shared).await;
         World {
             env,
@@ -253,7 +258,7 @@ fn after_a_device_error_nobody_is_told_that_all_is_well() {
         let world = node.run(async {
             let world = World::new(env, random).await;
             let kind = [OpKind::Put, OpKind::Sync][world.random.below(2) as usize];
-            node.disk().fail(Fault::eio(kind).under(DIR).skip(world.random.below(12)).times(1));
+            node.disk().fail(Fault::eio(kind).under("/data").skip(world.random.below(12)).times(1));
             let watch = world.partition.watch();
             for _ in 0..60 {
                 match world.append() {
@@ -276,7 +281,7 @@ fn after_a_device_error_nobody_is_told_that_all_is_well() {
         node.end(End::PowerCut);
         let env = node.env();
         let checked = node.run(async {
-            let shared = Shared::new(world.shared.bounds);
+            let shared = store(&env).await;
             let partition = open(&env, world.config, &shared).await;
             let found = world.read_committed(&partition).await;
             if world.config.flush_messages > 1 {

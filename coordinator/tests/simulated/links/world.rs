@@ -10,13 +10,14 @@ use coordinator::controller::{ElectionKind, LinkChange, Reassignment, Request, T
 use coordinator::group::GroupConfig;
 use coordinator::group::request::Leaver;
 use coordinator::link::{self, COPIER, Ends, GroupOffset, Promotion, Verdict, offset_to_copy};
+use engine::Store;
 use engine::batch::{BatchBuilder, batches, check_trusted};
 use engine::config::LogConfig;
 use engine::env::Env;
 use engine::env::sim::{Random, SimEnv};
 use engine::epochs::EpochEnd;
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
-use engine::log::{Bounds, Limit, Log, Shared};
+use engine::log::{Limit, Log, Shared};
 use engine::time::Timestamp;
 use replication::config::ReplicationConfig;
 use replication::fetcher::Delivery;
@@ -138,7 +139,8 @@ impl World {
         note(format!("source in epoch {epoch}, compacted: {is_compacted}"));
         world.alter(LinkChange::Synced(vec![("t".into(), world.env.wall().0)]));
         for node in 0..3 {
-            let shared = Shared::new(Bounds::default());
+            let shared =
+                Store::open(&world.env, format!("/{node}")).await.unwrap().shared().clone();
             let (partition, known) = (world.open(node, &shared).await, world.mirror());
             world.nodes.push(Node { partition, shared, restarts: 0, known, fetcher: None });
         }

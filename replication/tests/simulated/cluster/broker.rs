@@ -7,11 +7,12 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use engine::Store;
 use engine::config::LogConfig;
 use engine::env::sim::{End, Node, SimEnv};
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerEpoch, BrokerId};
-use engine::log::{Bounds, Cleaner, CompactError, Log, Shared as LogShared};
+use engine::log::{Cleaner, CompactError, Log};
 use engine::time::Instant;
 use engine::wait::{Watch, any};
 use futures_lite::future;
@@ -86,9 +87,9 @@ impl Broker {
             min_dirty_ppm: 0,
             ..LogConfig::default()
         };
-        let log_shared = LogShared::new(Bounds::default());
+        let store = Store::open(&env, "/data").await.expect("a store can be opened");
         let log_config = Rc::new(log_config);
-        let log = Log::open(&env, Path::new("/t/0"), PART, log_config, &log_shared).await;
+        let log = Log::open(&env, Path::new("/data/t/0"), PART, log_config, store.shared()).await;
         let (log, _) = log.expect("a log can be opened");
         // Only a broker that did not end in good order is new to the controller.
         let epoch = self.shared.controller.borrow_mut().register(self.id, false);
