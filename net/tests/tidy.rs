@@ -20,11 +20,20 @@ use rules::RULES;
 use source::Source;
 
 /// The line of crates; each imports only what stands before it.
-const LINE: [&str; 8] =
-    ["engine", "replication", "coordinator", "security", "tiering", "net", "operate", "perf"];
+const LINE: [&str; 9] = [
+    "engine",
+    "replication",
+    "coordinator",
+    "security",
+    "tiering",
+    "net",
+    "operate",
+    "ringbolt",
+    "perf",
+];
 
 /// The entries at the top of the repository, except dot-files.
-const TOP: [&str; 14] = [
+const TOP: [&str; 15] = [
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE",
@@ -36,6 +45,7 @@ const TOP: [&str; 14] = [
     "operate",
     "perf",
     "replication",
+    "ringbolt",
     "scripts",
     "security",
     "tiering",
@@ -177,6 +187,21 @@ fn crates_import_only_to_their_left() {
     assert_eq!(wrong_imports(bad), expected);
 }
 
+#[test]
+fn the_facade_s_store_builds_no_broker() {
+    let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
+    let out = Command::new(cargo)
+        .current_dir(root())
+        .args(["tree", "--package", "ringbolt", "--edges", "normal,build", "--prefix", "none"])
+        .args(["--offline", "--locked"])
+        .output()
+        .expect("cargo is there");
+    let tree = String::from_utf8_lossy(&out.stdout);
+    let ours =
+        tree.lines().filter(|line| line.contains(" (/")).filter_map(|it| it.split(' ').next());
+    assert_eq!(Vec::from_iter(ours), ["ringbolt", "engine"]);
+}
+
 /// Unexpected and missing entries at the top.
 fn wrong_at_top<'n>(names: impl IntoIterator<Item = &'n str>) -> Vec<String> {
     let (ignored, expected) = (ignored(), BTreeSet::from(TOP));
@@ -231,6 +256,21 @@ fn the_files_of_the_broker_use_each_other_one_way() {
     for (from, used) in &graph {
         let is_above = |to: &&String| layer(from).is_some_and(|own| layer(to) > Some(own));
         assert_eq!(used.iter().find(is_above), None, "{from} uses a later layer");
+    }
+}
+
+/// The layers of the engine. Its other modules lie below all of them.
+const ENGINE_LAYERS: [&str; 6] = ["segment", "compaction", "cache", "journal", "log", "store"];
+
+#[test]
+fn the_folders_of_the_engine_use_each_other_one_way() {
+    let graph = imports::graph(&sources(), "engine/src/");
+    assert!(graph["log::journaled"].contains("journal::client"), "uses are found");
+    let layer =
+        |module: &str| ENGINE_LAYERS.iter().position(|it| module.split("::").next() == Some(it));
+    for (from, used) in &graph {
+        let above = used.iter().find(|to| layer(to) > layer(from));
+        assert_eq!(above, None, "{from} uses a later layer");
     }
 }
 
