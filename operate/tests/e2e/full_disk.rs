@@ -7,28 +7,19 @@ use super::hostile_answers::{commit, find_groups};
 use super::*;
 
 /// A broker on a file system of 96 MiB, in a mount namespace of its own, after `script` has run there. `$4`
-/// is the data directory. `None`: this machine permits no such mount.
-fn on_small_disk(place: &Path, script: &str) -> Option<Broker> {
-    let after_mount = |script: &str| {
-        let mut command = Command::new("unshare");
-        let script =
-            format!("mount -t tmpfs -o size=96m none '{}' || exit\n{script}", place.display());
-        command
-            .args(["-rm", "sh", "-c", &script, env!("CARGO_BIN_EXE_ringbolt")])
-            .env("RINGBOLT_SHARDS", "1");
-        command
-    };
-    if !after_mount("").status().is_ok_and(|status| status.success()) {
-        eprintln!("not run: this machine permits no mounts");
-        return None;
-    }
-    Some(Broker::start_by(
-        &mut after_mount(&format!("{script}\nexec \"$0\" \"$@\"")),
-        &place.join("data"),
-    ))
+/// is the data directory.
+fn on_small_disk(place: &Path, script: &str) -> Broker {
+    let mount = format!("mount -t tmpfs -o size=96m none '{}' || exit", place.display());
+    let script = format!("{mount}\n{script}\nexec \"$0\" \"$@\"");
+    let mut command = Command::new("unshare");
+    command
+        .args(["-rm", "sh", "-c", &script, env!("CARGO_BIN_EXE_ringbolt")])
+        .env("RINGBOLT_SHARDS", "1");
+    Broker::start_by(&mut command, &place.join("data"))
 }
 
 #[test]
+#[ignore = "needs the right to mount; `scripts/test rust/full-disk` runs it"]
 fn a_broker_starts_on_a_full_disk() {
     let script = r#"
         "$0" "$@" >"$4.out" &
@@ -36,13 +27,20 @@ fn a_broker_starts_on_a_full_disk() {
         kill -9 $!; wait $!
         cat /dev/zero >"$4.filler""#;
     let place = tempfile::tempdir().expect("a directory");
-    on_small_disk(place.path(), script).inspect(|broker| drop(broker.client()));
+    let broker = on_small_disk(place.path(), script);
+    let client = &mut broker.client();
+    let data = format!("/proc/{}/root{}/data", broker.child.id(), place.path().display());
+    std::fs::remove_file(format!("{data}.filler")).expect("it is there");
+    until("a journal", || std::fs::metadata(format!("{data}/journal/0")).ok());
+    create(client, "t");
+    until("a record", || offer(client, "t", (Timestamp(1), b"fits"), -1).ok());
 }
 
 #[test]
+#[ignore = "needs the right to mount; `scripts/test rust/full-disk` runs it"]
 fn a_disk_that_topics_have_filled_can_be_repaired() {
     let place = tempfile::tempdir().expect("a directory");
-    let Some(broker) = on_small_disk(place.path(), "") else { return };
+    let broker = on_small_disk(place.path(), "");
     let client = &mut broker.client();
     let write = |client: &mut Client, len| offer(client, "t", (Timestamp(1), &vec![0; len]), -1);
     let fits = |client: &mut Client, len| {
@@ -70,12 +68,13 @@ fn a_disk_that_topics_have_filled_can_be_repaired() {
 }
 
 #[test]
+#[ignore = "needs the right to mount; `scripts/test rust/full-disk` runs it"]
 fn topics_leave_the_last_inodes_to_groups() {
     let place = tempfile::tempdir().expect("a directory");
     // Groups may use 100 inodes of this reserve, and each of their partitions takes two.
     let few = "export RINGBOLT_OFFSETS_TOPIC_NUM_PARTITIONS=10";
     let script = format!("{few}; mount -o remount,nr_inodes=6400 '{}'", place.path().display());
-    let Some(broker) = on_small_disk(place.path(), &script) else { return };
+    let broker = on_small_disk(place.path(), &script);
     let client = &mut broker.client();
     create(client, "t");
     produce(client, "t", "fits", -1);
