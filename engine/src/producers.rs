@@ -21,7 +21,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::batch::{Batch, EndMarker, Header, Producer, Sequence};
-use crate::compaction::filter::LastWritten;
 use crate::ids::{Offset, ProducerEpoch, ProducerId};
 use crate::time::Timestamp;
 
@@ -33,6 +32,20 @@ use transactions::Transactions;
 
 pub use inherited::NO_COORDINATOR;
 pub use snapshot::{ProducerSnapshot, ProducersSnapshot, SnapshotError, WrittenSnapshot};
+
+/// The batch of a known producer that must stay, so that rebuilding the producer state finds its
+/// sequence. It is the last one below the end of the compacted range, because batches above that
+/// end may still be truncated. (Kafka keeps the very last one, and also has a producer snapshot per
+/// segment.)
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LastWritten {
+    /// The batch with this last offset.
+    Ends(Offset),
+    /// Control batches of this epoch, from this offset on: the producer wrote nothing with a sequence.
+    Markers(ProducerEpoch, Offset),
+    /// Somewhere below the dirty part: all of the producer's batches stay.
+    Unknown,
+}
 
 /// How many batches per producer are recognised as retries: as many as a client may have in flight
 /// (`max.in.flight.requests.per.connection` of an idempotent producer).

@@ -31,6 +31,13 @@ pub use records::{OwnedRecord, StoreLog};
 /// How often a journal that has found no room tries again.
 const START_PAUSE: Duration = Duration::from_millis(250);
 
+/// The errors of syncing a directory that is forbidden, or on a file system that takes no writes.
+const UNWRITABLE: [io::ErrorKind; 3] = [
+    io::ErrorKind::PermissionDenied,
+    io::ErrorKind::ReadOnlyFilesystem,
+    io::ErrorKind::InvalidInput,
+];
+
 /// One shard's part of a data directory: its journal, its cache, the writes of its logs, and their back-pressure.
 /// Cloning shares it.
 ///
@@ -134,7 +141,22 @@ impl<E: Env> Store<E> {
             store.acknowledge_loss().await?;
             return Err(StoreError::Damaged { dir: store.0.dir.join(journal::DIR) });
         }
-        store.start().await.map(|()| store)
+        store.start().await?;
+        store.sync_ancestors().await.map_err(store.failed("syncing the directories above"))?;
+        Ok(store)
+    }
+
+    /// Makes the directory itself survive a power cut. This process may have created it, or one that was killed.
+    async fn sync_ancestors(&self) -> io::Result<()> {
+        for above in self.0.dir.ancestors().skip(1) {
+            let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
+            match self.0.env.sync_dir(above).await {
+                // The program has created nothing there.
+                Err(error) if UNWRITABLE.contains(&error.kind()) => break,
+                synced => synced?,
+            }
+        }
+        Ok(())
     }
 
     /// A store that has not touched its directory yet, for a program with [several shards](StoreOptions::shard).

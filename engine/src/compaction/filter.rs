@@ -7,22 +7,9 @@ use std::sync::Arc;
 use super::aborts::Aborts;
 use super::map::{KeyMap, MapFull};
 use crate::batch::{Batch, HEADER_BYTES, Pruned, Record, RecordFault, Scratch, empty_of};
-use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use crate::ids::{LeaderEpoch, Offset, ProducerId};
+pub use crate::producers::LastWritten;
 use crate::time::Timestamp;
-
-/// The batch of a known producer that must stay, so that rebuilding the producer state finds its
-/// sequence. It is the last one below the end of the compacted range, because batches above that
-/// end may still be truncated. (Kafka keeps the very last one, and also has a producer snapshot per
-/// segment.)
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LastWritten {
-    /// The batch with this last offset.
-    Ends(Offset),
-    /// Control batches of this epoch, from this offset on: the producer wrote nothing with a sequence.
-    Markers(ProducerEpoch, Offset),
-    /// Somewhere below the dirty part: all of the producer's batches stay.
-    Unknown,
-}
 
 /// Why a batch stays although none of its records does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -187,9 +187,9 @@ fn a_cleaner_may_give_up_on_batches_that_compress_slowly() {
     for codec in [Codec::None, Codec::Gzip] {
         on_a_shard(async |env, dir| {
             let log = open(&env, &dir, 100).await;
-            // Two letters shrink to a tenth, but gzip compares each with many earlier places.
+            // Two letters shrink to a fortieth, but gzip compares each with many earlier places.
             let random = Random::new(0, Stream::Workload, 0);
-            let value = Vec::from_iter((0..900_000).map(|_| u8::from(random.chance(1, 10))));
+            let value = Vec::from_iter((0..900_000).map(|_| u8::from(random.chance(1, 70))));
             for own in 1..9 {
                 let mut builder = BatchBuilder::new(u32::MAX).codec(codec);
                 for (key, value) in [([0], &[][..]), ([own], &value)] {

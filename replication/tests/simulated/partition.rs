@@ -257,7 +257,7 @@ fn after_a_device_error_nobody_is_told_that_all_is_well() {
         let (env, random) = (node.env(), sim.workload(0));
         let world = node.run(async {
             let world = World::new(env, random).await;
-            let kind = [OpKind::Put, OpKind::Sync][world.random.below(2) as usize];
+            let kind = [OpKind::Put, OpKind::Write, OpKind::Sync][world.random.below(3) as usize];
             node.disk().fail(Fault::eio(kind).under("/data").skip(world.random.below(12)).times(1));
             let watch = world.partition.watch();
             for _ in 0..60 {
@@ -338,7 +338,8 @@ fn an_idle_partition_costs_no_task_and_answers_like_a_log() {
             world.append().unwrap();
         }
         world.partition.log().flush().await.unwrap();
-        world.pause(1_000_000).await;
+        // The store's cache has given its memory back by then.
+        world.pause(61_000_000).await;
         assert_eq!(world.env.executor().tasks(), before, "nothing runs for it");
         let end = world.partition.high_watermark();
         assert_eq!(end, world.partition.log().end());
@@ -437,8 +438,10 @@ fn no_batch_passes_a_refused_one() {
         // The device is full: also for a producer that the log does not know yet.
         let full = Err(Refused::Log(AppendError::NoSpace));
         for first in [0, 1] {
-            node.disk().fail(Fault::enospc(OpKind::Put).times(1));
+            node.disk().set_capacity(Some(0));
+            world.pause(100_000).await;
             assert_eq!(append(first), full);
+            node.disk().set_capacity(None);
             world.pause(2_000_000).await;
             assert!(append(first + 1).is_err(), "there is room, but not before the other");
             assert_eq!(append(first), Ok(first as u64));
