@@ -263,7 +263,7 @@ fn with_tiers() -> Setup {
 
 #[test]
 fn tiers_keep_their_promises() {
-    let runs = run_seeds(with_tiers(), 12, &[116, 408, 1_019, 802_124]);
+    let runs = run_seeds(with_tiers(), 12, &[116, 408, 1_019, 802_124, 812_029]);
     assert_mean(&runs, "bytes uploaded", 10_000.0, |run| Some(run.tiered?.0));
     assert_mean(&runs, "gets of records", 50.0, |run| Some(run.tiered?.1));
 }

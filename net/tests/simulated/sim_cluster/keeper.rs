@@ -181,10 +181,11 @@ impl ClusterClient {
         [calm, encore]: &[Watch; 2],
         mut step: impl AsyncFnMut(&Line) -> Come,
     ) -> Kept {
+        let epoch = std::cell::Cell::new(-1);
         for (watch, value) in [(calm, 0), (encore, 1)] {
             _ = watch.reach(value).await;
             let rounds = async || {
-                let line = self.to_leader(topic).await?;
+                let line = self.to_leader_since(topic, &epoch).await?;
                 for _ in (0..20).take_while(|_| watch.value() == value) {
                     step(&line).await?;
                     self.client.sleep(Duration::from_millis(self.client.random.below(60))).await;

@@ -1,5 +1,6 @@
 //! Connections to coordinators and leaders, for clients that keep no metadata.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 
 use net::wire::ErrorCode;
@@ -48,6 +49,12 @@ impl ClusterClient {
 
     /// To the leader of a topic's first partition.
     pub async fn to_leader(&self, topic: &str) -> Come<Line> {
+        self.to_leader_since(topic, &Cell::new(-1)).await
+    }
+
+    /// The same, but never in an epoch before the newest that it has `seen`, like Kafka's clients (KIP-320). A leader
+    /// that is cut off needs a session to find out that it has a successor.
+    pub async fn to_leader_since(&self, topic: &str, seen: &Cell<i32>) -> Come<Line> {
         let topics = [RequestTopic { name: Some(topic), ..Default::default() }];
         let message = MetadataRequest {
             topics: Some((&topics).into()),
@@ -56,7 +63,9 @@ impl ClusterClient {
         };
         let answer = self.any().await?.call(&message, 12).await?;
         let response: MetadataResponse<'_> = answer.read()?;
-        let leader = response.topics.first().and_then(|it| Some(it.partitions.first()?.leader_id));
+        let first = response.topics.first().and_then(|it| it.partitions.first());
+        let first = first.filter(|it| it.leader_epoch >= seen.get());
+        let leader = first.inspect(|it| seen.set(it.leader_epoch)).map(|it| it.leader_id);
         match response.brokers.iter().find(|it| Some(it.node_id) == leader) {
             Some(broker) => self.connect_to(&broker.host, broker.port).await,
             None => gone(format!("{topic} has no leader")),
