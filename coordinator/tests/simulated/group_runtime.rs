@@ -196,7 +196,7 @@ fn a_member_is_never_unknown_while_large_groups_are_taken_up() {
         let second = lead(&env, &partition);
         last_lives(&second).await;
         // A decision that the log refuses drops the soft state, and that is taken up anew.
-        node.disk().set_capacity(Some(0));
+        node.disk().set_capacity(Some(1));
         // A store trusts its last look at the volume for a moment.
         pause(&env, 100).await;
         assert!(second.request(commit_to(&"g".repeat(30_000), 1)).await.is_err());

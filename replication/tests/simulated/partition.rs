@@ -279,6 +279,7 @@ fn after_a_device_error_nobody_is_told_that_all_is_well() {
         let world = world.expect("nobody ends the node");
         // A failed sync has lost what it was to sync; the machine shows that when it starts anew.
         node.end(End::PowerCut);
+        node.disk().heal();
         let env = node.env();
         let checked = node.run(async {
             let shared = store(&env).await;
@@ -438,7 +439,7 @@ fn no_batch_passes_a_refused_one() {
         // The device is full: also for a producer that the log does not know yet.
         let full = Err(Refused::Log(AppendError::NoSpace));
         for first in [0, 1] {
-            node.disk().set_capacity(Some(0));
+            node.disk().set_capacity(Some(1));
             world.pause(100_000).await;
             assert_eq!(append(first), full);
             node.disk().set_capacity(None);
