@@ -23,8 +23,8 @@ pub(crate) struct Backlog {
     /// The cache's slabs that hold an unwritten batch.
     dirty: Cell<usize>,
     /// So many of those wait for nothing: their writes are deferred on purpose.
-    allowance: usize,
-    pub limit: usize,
+    allowance: Cell<usize>,
+    pub limit: Cell<usize>,
     disk: Disk,
     /// Rises when the bytes decrease.
     drained: Watch,
@@ -37,12 +37,18 @@ pub(crate) struct Backlog {
 impl Backlog {
     pub fn new(disk: &Disk, limit: usize, allowance: usize) -> Rc<Backlog> {
         let (pending, dirty, drained, last_drained, writers) = Default::default();
-        let disk = disk.clone();
+        let (disk, limit, allowance) = (disk.clone(), limit.into(), allowance.into());
         Rc::new(Backlog { pending, dirty, allowance, limit, disk, drained, last_drained, writers })
     }
 
+    pub fn resize(&self, limit: usize, allowance: usize) {
+        self.limit.set(limit);
+        self.allowance.set(allowance);
+        self.drained.raise(self.drained.value() + 1);
+    }
+
     fn bytes(&self) -> usize {
-        self.pending.get() + self.dirty.get().saturating_sub(self.allowance)
+        self.pending.get() + self.dirty.get().saturating_sub(self.allowance.get())
     }
 
     pub fn add(&self, bytes: usize) {
@@ -68,29 +74,30 @@ impl Backlog {
 
     /// Whether logs should defer no write, well before writers have to wait.
     pub fn is_mostly_dirty(&self) -> bool {
-        self.dirty.get() > (self.limit / 4).max(self.allowance / 4 * 3)
+        self.dirty.get() > (self.limit.get() / 4).max(self.allowance.get() / 4 * 3)
     }
 
     /// Whether a writer would have to wait for room.
     pub fn is_congested(&self) -> bool {
-        self.bytes() > self.limit || !self.writers.is_free()
+        self.bytes() > self.limit.get() || !self.writers.is_free()
     }
 
     /// Waits until it is within its limit, behind all earlier callers.
     pub async fn room(&self) {
         if self.is_congested() {
             let _turn = self.writers.take().await;
-            self.drained_to(self.limit).await;
+            self.drained_to(self.limit.get()).await;
         }
     }
 
     /// Whether there will be no room soon.
     pub fn is_stalled(&self, now: Instant) -> bool {
-        let (excess, drained) = (self.bytes().saturating_sub(self.limit), self.drained.value());
+        let (excess, drained) =
+            (self.bytes().saturating_sub(self.limit.get()), self.drained.value());
         let last = self.last_drained.get().filter(|(seen, _)| *seen == drained);
         let since = last.map_or(now, |(_, at)| at);
         self.last_drained.set((excess > 0).then_some((drained, since)));
-        excess > self.limit / 2 || now.since(since) >= STALLED_AFTER
+        excess > self.limit.get() / 2 || now.since(since) >= STALLED_AFTER
     }
 
     /// Waits until it is stalled.

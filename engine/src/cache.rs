@@ -38,7 +38,7 @@ const IDLE_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) struct Cache<E: Env> {
     env: E,
-    pub capacity: usize,
+    pub capacity: Cell<usize>,
     pub backlog: Rc<Backlog>,
     usage: Arc<Usage>,
     /// Oldest first. The last one is being filled.
@@ -51,6 +51,7 @@ pub(crate) struct Cache<E: Env> {
     /// The next slab. Another thread has touched its pages first, which takes long.
     spare: RefCell<Option<Pages>>,
     is_preparing: Cell<bool>,
+    is_shrinking: Cell<bool>,
     grows_until: Cell<Instant>,
     /// The bytes that were written and read in this period; `None` while the cache is empty.
     traffic: Cell<Option<u64>>,
@@ -76,7 +77,7 @@ impl<E: Env> Cache<E> {
         let (env, backlog, usage) = (env.clone(), backlog.clone(), usage.clone());
         Rc::new(Cache {
             env,
-            capacity,
+            capacity: capacity.into(),
             backlog,
             usage,
             slabs,
@@ -86,6 +87,7 @@ impl<E: Env> Cache<E> {
             serial,
             spare,
             is_preparing,
+            is_shrinking: Cell::new(false),
             grows_until: Cell::new(Instant::ZERO),
             traffic,
         })
@@ -112,7 +114,7 @@ impl<E: Env> Cache<E> {
             self.add_slab(needed)?;
         }
         // The unfilled ends of all runs take an eighth of the cache at most.
-        let bytes_max = RUN_BYTES_MAX.min(self.capacity / 8 / logs.max(1));
+        let bytes_max = RUN_BYTES_MAX.min(self.capacity.get() / 8 / logs.max(1));
         let doubled = last_run.map_or(0, |(bytes, _)| (2 * bytes).min(bytes_max));
         let wanted = (skip + (doubled / len).max(1) * len).next_multiple_of(BLOCK_ALIGN);
         let mut slabs = self.slabs.borrow_mut();
@@ -130,7 +132,7 @@ impl<E: Env> Cache<E> {
     pub fn on_hit(self: &Rc<Self>, bytes: usize) -> bool {
         self.count(bytes);
         self.usage.hit_bytes.add(bytes as u64);
-        self.pinned_bytes.get() <= self.capacity / 4
+        self.pinned_bytes.get() <= self.capacity.get() / 4
     }
 
     /// Counts bytes that a reader has got from a file.
@@ -171,10 +173,30 @@ impl<E: Env> Cache<E> {
 
     /// Gives back all memory that is not needed.
     pub fn release(&self) {
+        self.shrink_to(0);
+    }
+
+    /// Gives back the memory beyond so many bytes, as far as it is not needed.
+    pub fn shrink_to(&self, bytes: usize) {
         self.spare.take();
-        while let Some(arena) = self.reclaim() {
+        while self.size.get() > bytes
+            && let Some(arena) = self.reclaim()
+        {
             self.resize(self.size.get() - arena.size());
         }
+    }
+
+    /// Changes its capacity. Slabs beyond that go as soon as they are written and sent.
+    pub fn set_capacity(&self, capacity: usize) {
+        self.is_shrinking
+            .set(self.capacity.replace(capacity) > capacity || self.is_shrinking.get());
+        self.shrink_to(capacity);
+    }
+
+    /// Whether it is still larger than a capacity that was lowered.
+    fn is_oversized(&self) -> bool {
+        self.is_shrinking.update(|it| it && self.size.get() > self.capacity.get());
+        self.is_shrinking.get()
     }
 
     fn resize(&self, size: usize) {
@@ -183,17 +205,19 @@ impl<E: Env> Cache<E> {
     }
 
     fn add_slab(self: &Rc<Self>, needed: usize) -> io::Result<()> {
-        let usual_max = (self.capacity / 16).clamp(SLAB_BYTES_MIN, HUGE_PAGE_BYTES);
+        let usual_max = (self.capacity.get() / 16).clamp(SLAB_BYTES_MIN, HUGE_PAGE_BYTES);
         let usual = self.size.get().clamp(SLAB_BYTES_MIN, usual_max).next_multiple_of(BLOCK_ALIGN);
         let size = usual.max(needed);
         let arena = loop {
-            let grows = self.size.get() + size <= self.capacity && self.is_in_demand();
+            let grows = self.size.get() + size <= self.capacity.get() && self.is_in_demand();
             let failure = match grows.then(|| self.allocate(size)) {
                 Some(Ok(arena)) => break arena,
                 other => other,
             };
             match self.reclaim() {
-                Some(arena) if (size..2 * size).contains(&arena.size()) => break arena,
+                Some(arena) if (size..2 * size).contains(&arena.size()) && !self.is_oversized() => {
+                    break arena;
+                }
                 Some(arena) => self.resize(self.size.get() - arena.size()),
                 // The backlog's limit bounds the unwritten batches.
                 None => break failure.unwrap_or_else(|| self.allocate(size))?,
@@ -211,7 +235,7 @@ impl<E: Env> Cache<E> {
         let pages = spare.map_or_else(|| Pages::new(size), Ok)?;
         self.resize(self.size.get() + size);
         let grows_on = size == HUGE_PAGE_BYTES
-            && (4 * size..=self.capacity.saturating_sub(size)).contains(&self.size.get());
+            && (4 * size..=self.capacity.get().saturating_sub(size)).contains(&self.size.get());
         if grows_on && !self.is_preparing.replace(true) {
             let cache = self.clone();
             self.env.spawn(Queue::Storage, async move {

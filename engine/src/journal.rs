@@ -221,7 +221,7 @@ impl<E: Env> Journal<E> {
 
     /// Waits while they are above twice the limit. Only writers that do not wait for room bring that about.
     pub async fn spare_room(&self) {
-        self.0.backlog.drained_to(self.0.backlog.limit.saturating_mul(2)).await;
+        self.0.backlog.drained_to(self.0.backlog.limit.get().saturating_mul(2)).await;
     }
 
     /// Its environment, and the backlog that counts its frames.
@@ -292,6 +292,20 @@ impl<E: Env> Journal<E> {
     ) -> bool {
         len <= self.entry_bytes_max(kind, &registration.name)
             && self.wal(kind).put(registration, (at, mark), len, parts)
+    }
+
+    /// Makes logs durable in their segments, up to their marks. A task does that, so that no error goes unnoticed.
+    pub(crate) fn flush_soon(&self, logs: Vec<(Rc<Registration>, Mark)>) {
+        let flush = async |wal: &Wal<E>| checkpointer::flush(wal, logs).await;
+        self.0.wals[Kind::Synced as usize].spawn("flushing the logs of", flush);
+    }
+
+    /// Changes the most parts, by [`Kind`]. While it `is_parked` it keeps no free one.
+    pub(crate) fn resize(&self, parts_max: [usize; 2], is_parked: bool) {
+        for (wal, count_max) in self.0.wals.iter().zip(parts_max) {
+            wal.parts.borrow_mut().resize(count_max, is_parked);
+            wal.notify();
+        }
     }
 
     /// Invalidates a log's entries that end at or below `below`. Durable when this returns. Their

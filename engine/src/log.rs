@@ -20,7 +20,8 @@
 //! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
 //! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
 //! on purpose), `aside` (long work on other threads), `permits` (few logs flush at once), `observer` (calls to the
-//! log's owner), `prefetch` (the memory of the hot paths), `outline` and `prefix` (for an owner with a second tier).
+//! log's owner), `prefetch` (the memory of the hot paths), `transfer` (to another shard),
+//! `outline` and `prefix` (for an owner with a second tier).
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -73,6 +74,7 @@ mod prefix;
 mod segment_writer;
 mod swap;
 mod syncs;
+mod transfer;
 mod walk;
 mod watches;
 mod write_behind;
@@ -92,6 +94,8 @@ pub use replicated::ReplicateError;
 pub use span::Span;
 pub use time::Timed;
 pub use transactions::Aborted;
+#[doc(hidden)]
+pub use transfer::{DetachedLog, TransferMutant};
 pub use truncation::TruncateError;
 pub use write_behind::WriteBehind;
 

@@ -15,6 +15,7 @@ use crate::ids::Offset;
 use crate::time::Timestamp;
 use crate::wait::Turns;
 
+pub(crate) mod detached;
 pub mod index;
 pub mod markers;
 pub(crate) mod offset_gaps;

@@ -25,6 +25,8 @@ mod records;
 pub use crate::mutants::store::StoreMutant;
 pub use crate::usage::{Figure, Usage};
 pub use error::StoreError;
+#[doc(hidden)]
+pub use options::Share;
 pub use options::{IoMode, StoreOptions};
 pub use records::{OwnedRecord, StoreLog};
 
@@ -74,6 +76,8 @@ struct Inner<E: Env> {
     usage: Arc<Usage>,
     phase: Cell<Phase>,
     has_crashed: Cell<bool>,
+    /// The bytes of the directory's journals, and those of a part of this one. Known once it has started.
+    journal_bytes: Cell<(u64, u64)>,
     /// The journals that it has found damaged.
     damaged: RefCell<Vec<String>>,
     /// The logs that were opened by name.
@@ -175,6 +179,7 @@ impl<E: Env> Store<E> {
             usage: Arc::default(),
             phase: Cell::new(Phase::New),
             has_crashed: Cell::new(false),
+            journal_bytes: Cell::default(),
             damaged: RefCell::default(),
             logs: RefCell::default(),
             turns: Turns::default(),
@@ -238,11 +243,14 @@ impl<E: Env> Store<E> {
         let Inner { env, dir, options, shared, usage, .. } = &*self.0;
         env.create_dir(dir).await?;
         env.add_volume(dir).await?;
-        let (limits, sizes) = options.sized(env.space(dir).await?, usage);
+        let space = env.space(dir).await?;
+        let (limits, sizes) = options.sized(space, usage);
+        self.0.journal_bytes.set((options.journals_bytes(space), limits.part_bytes));
         let backlog =
             Backlog::new(&shared.disk, limits.waiting_bytes_max, options.cache_bytes / 4 * 3);
         let journal =
             Journal::new(env, (dir, options.shard.0), &shared.disk, (limits, sizes), &backlog);
+        options.share.inspect(|share| self.fit_journal(&journal, share));
         match journal.start().await {
             Err(error) if Trouble::of(&error) == Trouble::Full => {
                 tracing::warn!(dir = %dir.display(),
@@ -257,7 +265,27 @@ impl<E: Env> Store<E> {
         let cache = Cache::new(env, options.cache_bytes, &backlog, usage);
         let is_direct = options.io_mode == IoMode::Direct && env.prefers_direct_io(dir);
         shared.attach(journal, Writeback::new(env, cache, is_direct));
+        options.share.inspect(|share| self.set_share(share));
         Ok(())
+    }
+
+    /// Changes the limits of a store that has started.
+    #[doc(hidden)]
+    pub fn set_share(&self, share: &Share) {
+        let shared = self.shared();
+        let Some((journal, writeback)) = shared.journal().zip(shared.writeback()) else { return };
+        self.fit_journal(journal, share);
+        shared.share_files(share.old_files_max, share.written_files_max);
+        writeback.backlog.resize(share.waiting_bytes_max, share.cache_bytes / 4 * 3);
+        writeback.cache.set_capacity(share.cache_bytes);
+        if share.is_parked {
+            writeback.cache.release();
+        }
+    }
+
+    fn fit_journal(&self, journal: &Journal<E>, share: &Share) {
+        let (all, part_bytes) = self.0.journal_bytes.get();
+        journal.resize(options::parts_max(all / share.stores as u64, part_bytes), share.is_parked);
     }
 
     /// Opens the log in the subdirectory `name` with the default settings, or creates it.

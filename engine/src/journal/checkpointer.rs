@@ -135,7 +135,10 @@ async fn reach_all(logs: &[(Rc<dyn Client>, Mark)], goal: Goal) -> bool {
 }
 
 /// Makes the logs durable in their segments, up to their marks.
-async fn flush<E: Env>(wal: &Wal<E>, all: Vec<(Rc<Registration>, Mark)>) -> io::Result<()> {
+pub(super) async fn flush<E: Env>(
+    wal: &Wal<E>,
+    all: Vec<(Rc<Registration>, Mark)>,
+) -> io::Result<()> {
     let (env, data, mut logs) = (&wal.env, &wal.header.data, living(&all));
     // A log that has ended may have left unflushed data.
     let is_any_gone = logs.len() < all.len();

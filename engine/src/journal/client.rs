@@ -7,7 +7,7 @@ use std::rc::{Rc, Weak};
 
 use super::Kind;
 use crate::prefetch;
-use crate::progress::Mark;
+use crate::progress::{Mark, Position};
 
 /// A state of its batches that the journal needs a log to reach, before it gives up their entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +53,8 @@ pub(crate) struct Registration {
     log_bytes: usize,
     /// The log was closed, and its segments have everything.
     pub is_settled: Cell<bool>,
+    /// No entry of the batches below this position would be replayed.
+    pub forgotten: Cell<Position>,
     /// By [`Kind`]: the number of the newest frame that names it.
     pub(super) last_frame: [Cell<u64>; 2],
     /// By [`Kind`]: the first frame of the newest part that names it, and its index in that part's list.
@@ -60,9 +62,11 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    pub fn new<C: Client + 'static>(name: Rc<str>, log: Weak<C>) -> Registration {
+    /// That of a log whose first entry will begin at `position`.
+    pub fn new<C: Client + 'static>(name: Rc<str>, log: Weak<C>, position: Position) -> Self {
         let (is_settled, last_frame, listed) = Default::default();
-        Registration { name, log, log_bytes: size_of::<C>(), is_settled, last_frame, listed }
+        let (log_bytes, forgotten) = (size_of::<C>(), position.into());
+        Registration { name, log, log_bytes, is_settled, forgotten, last_frame, listed }
     }
 
     /// Begins to load the log's own memory.

@@ -46,6 +46,8 @@ pub(super) struct Parts<E: Env> {
     /// All of them, with the one that is being initialized or wiped.
     pub count: usize,
     pub count_max: usize,
+    /// Its store has no log, so it keeps no part ready.
+    is_parked: bool,
     /// The last attempt to add one found no room.
     is_cramped: bool,
     /// A frame waits for a free part.
@@ -87,11 +89,16 @@ impl<E: Env> Parts<E> {
             free: VecDeque::new(),
             count: 0,
             count_max,
+            is_parked: false,
             is_cramped: false,
             is_starved: false,
             busy_until: Instant::ZERO,
             created: 0,
         }
+    }
+
+    pub fn resize(&mut self, count_max: usize, is_parked: bool) {
+        (self.count_max, self.is_parked) = (count_max, is_parked);
     }
 
     pub fn sealed(&self) -> usize {
@@ -178,6 +185,9 @@ fn make_room<E: Env>(wal: &Wal<E>, number: u64, len: u64) -> bool {
 
 /// Gives a new write-ahead log its first part. Without room it has none, and takes no entry until [`run`] has added one.
 pub(super) async fn create_first<E: Env>(wal: &Wal<E>) -> io::Result<()> {
+    if wal.parts.borrow().is_parked {
+        return Ok(());
+    }
     match create(wal).await {
         Err(error) if Trouble::of(&error) == Trouble::Full => Ok(()),
         created => created,
@@ -302,6 +312,12 @@ fn next_job<E: Env>(wal: &Wal<E>, create_at: Instant) -> Job<E> {
     let (count, is_busy) = (parts.count, parts.busy_until > now);
     let wanted_bytes = if is_busy { part_bytes } else { QUIET_BYTES.min(part_bytes) };
     let is_surplus = count > PARTS_IDLE;
+    if (count > parts.count_max || parts.is_parked)
+        && !parts.is_starved
+        && let Some(part) = parts.free.pop_back()
+    {
+        return Job::Remove(part);
+    }
     let is_stale = |part: &Part<E>| part.stale_at(is_surplus).is_some_and(|at| at <= now);
     if let Some(part) = parts.free.iter().position(is_stale).and_then(|at| parts.free.remove(at)) {
         let is_all_stale = part.begun.after(STALE_AFTER) <= now;
@@ -318,8 +334,12 @@ fn next_job<E: Env>(wal: &Wal<E>, create_at: Instant) -> Job<E> {
     }
     let open = parts.live.back().filter(|_| parts.is_open);
     let is_filling = parts.is_starved || open.is_some_and(|open| open.used > part_bytes / 4);
-    let lacks =
-        count < PARTS_IDLE || parts.free.is_empty() && is_filling && count < parts.count_max;
+    let lacks = match parts.is_parked {
+        true => parts.is_starved && parts.free.is_empty() && count < parts.count_max,
+        false => {
+            count < PARTS_IDLE || parts.free.is_empty() && is_filling && count < parts.count_max
+        }
+    };
     if lacks && create_at <= now {
         return Job::Create;
     }

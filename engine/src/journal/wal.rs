@@ -121,7 +121,7 @@ impl<E: Env> Wal<E> {
         self.spawn("preparing a part of", async |wal| parts::run(wal).await);
     }
 
-    fn spawn(
+    pub fn spawn(
         self: &Rc<Self>,
         what: &'static str,
         task: impl AsyncFnOnce(&Wal<E>) -> io::Result<()> + 'static,

@@ -20,7 +20,7 @@ impl<E: Env> Shared<E> {
     /// Logs that are opened from now on use this journal. Once.
     pub fn set_journal(&self, journal: Journal<E>) {
         let (env, backlog) = journal.surroundings();
-        let cache = Cache::new(env, backlog.limit, backlog, &Arc::default());
+        let cache = Cache::new(env, backlog.limit.get(), backlog, &Arc::default());
         let writeback = Writeback::new(env, cache, false);
         self.attach(journal, writeback);
     }

@@ -34,6 +34,8 @@ pub(super) struct OpenFiles<E: Env> {
     next_claim: Cell<u64>,
     /// See [`Shared::limit_written_files`].
     claims_max: Cell<Option<usize>>,
+    /// The most files that are read and that are written, if they are fewer than the bounds say.
+    pub share: Cell<Option<(usize, usize)>>,
     closing: Turns,
     /// Each running flush holds a clone.
     pub flushes: Rc<()>,
@@ -48,6 +50,7 @@ impl<E: Env> Default for OpenFiles<E> {
             next_claim,
             claims_max,
             flushes,
+            share: Cell::new(None),
             closing: Turns::new(CLOSING_MAX),
         }
     }
@@ -74,7 +77,17 @@ impl<E: Env> Shared<E> {
     }
 
     fn written_files_max(&self) -> usize {
-        self.files.claims_max.get().unwrap_or(self.bounds.written_files_max)
+        let share = self.files.share.get().map_or(usize::MAX, |(_, written)| written);
+        self.files.claims_max.get().unwrap_or(self.bounds.written_files_max).min(share)
+    }
+
+    fn old_files_max(&self) -> usize {
+        self.files.share.get().map_or(self.bounds.old_files_max, |(old, _)| old)
+    }
+
+    /// Lowers the limits of open files, because more stores divide them now.
+    pub(crate) fn share_files(&self, old_files_max: usize, written_files_max: usize) {
+        self.files.share.set(Some((old_files_max, written_files_max)));
     }
 }
 
@@ -171,7 +184,7 @@ impl<E: Env> Inner<E> {
         if is_new {
             let mut read = self.shared.files.read.borrow_mut();
             read.push_back(Rc::downgrade(segment));
-            if read.len() > self.shared.bounds.old_files_max {
+            while read.len() > self.shared.old_files_max() {
                 read.pop_front().and_then(|oldest| oldest.upgrade()).inspect(|it| it.close());
             }
         }

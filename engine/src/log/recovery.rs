@@ -288,13 +288,27 @@ impl<E: Env> Log<E> {
             compaction,
             &shared.bounds,
         );
+        let log = Log::assemble(env, (dir, identity), shared, state, (checkpoint, committed));
+        Ok((log, recovered))
+    }
+
+    /// A log in the store of `shared`, whose journal has no entry of it.
+    pub(super) fn assemble(
+        env: &E,
+        (dir, identity): (&Path, TopicPartition),
+        shared: &Shared<E>,
+        state: State<E>,
+        (checkpoint, committed): (CheckpointState, Offset),
+    ) -> Log<E> {
+        let name = shared.journal().and_then(|journal| journal.name_of(dir));
+        let appended = state.progress.appended();
         let log = Log(Rc::new_cyclic(|me: &Weak<Inner<E>>| Inner {
             env: env.clone(),
             dir: dir.to_owned(),
             identity,
             shared: shared.clone(),
             write_path: shared.write_path(env, name.is_some()),
-            registration: name.map(|name| Rc::new(Registration::new(name, me.clone()))),
+            registration: name.map(|name| Rc::new(Registration::new(name, me.clone(), appended))),
             state: state.into(),
             checkpoint: checkpoint.into(),
             committed: committed.into(),
@@ -309,7 +323,7 @@ impl<E: Env> Log<E> {
         }));
         log.0.keep_room(&log.0.state.borrow());
         log.0.note_change();
-        Ok((log, recovered))
+        log
     }
 }
 

@@ -23,7 +23,9 @@ pub(crate) struct Watches {
 impl Watches {
     pub fn new(progress: &Progress) -> Watches {
         let [end, written, synced] = [(); 3].map(|()| Watch::new(progress.end().value()));
-        let (stored, flushed, awaited, rests) = Default::default();
+        let [stored, flushed] =
+            [progress.stored(), progress.flushed()].map(|it| Watch::new(it.value()));
+        let (awaited, rests) = Default::default();
         Watches { end, written, synced, stored, flushed, awaited, rests }
     }
 

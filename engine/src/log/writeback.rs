@@ -69,7 +69,7 @@ impl<E: Env> Writeback<E> {
 
     /// The most bytes that each of them may gather, so that all together take a quarter of the cache.
     pub fn gathered_bytes_max(&self) -> u64 {
-        (self.cache.capacity as u64 / 4 / self.deferred_logs().max(1) as u64)
+        (self.cache.capacity.get() as u64 / 4 / self.deferred_logs().max(1) as u64)
             .max(GATHERED_BYTES_MIN)
     }
 

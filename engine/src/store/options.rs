@@ -47,6 +47,23 @@ pub struct StoreOptions {
     pub bounds: Bounds,
     /// When its logs write their segments.
     pub write_behind: WriteBehind,
+    /// Its first share, if that [changes](super::Store::set_share). The other options are then the most that it gets.
+    #[doc(hidden)]
+    pub share: Option<Share>,
+}
+
+/// The limits of a store while some of its directory's stores divide them.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Share {
+    /// The number of those stores.
+    pub stores: usize,
+    pub cache_bytes: usize,
+    pub waiting_bytes_max: usize,
+    pub old_files_max: usize,
+    pub written_files_max: usize,
+    /// It has no log, so it keeps no memory and no part of a journal.
+    pub is_parked: bool,
 }
 
 impl Default for StoreOptions {
@@ -60,6 +77,7 @@ impl Default for StoreOptions {
             journal: Limits::default(),
             bounds: Bounds::default(),
             write_behind: WriteBehind { delay: WRITE_DELAY, ..WriteBehind::default() },
+            share: None,
         }
     }
 }
@@ -67,18 +85,26 @@ impl Default for StoreOptions {
 impl StoreOptions {
     /// The journal's settings on a volume with this space.
     pub(super) fn sized(&self, space: Space, usage: &Arc<Usage>) -> (Limits, Sizes) {
-        let of_volume = Some(space.total_bytes / VOLUME_SHARE).filter(|bytes| *bytes > 0);
-        let all = self.journal_bytes.min(of_volume.unwrap_or(u64::MAX));
-        let own = all / self.shard.1 as u64;
-        let part_bytes = (own / 32).clamp(PART_BYTES_MIN, PART_BYTES_MAX);
+        let all = self.journals_bytes(space);
+        // The parts suit the largest share that it can get.
+        let (index, count) = self.shard;
+        let stores = self.share.map_or(count, |_| (index + 1).next_power_of_two().min(count));
+        let part_bytes = (all / stores as u64 / 32).clamp(PART_BYTES_MIN, PART_BYTES_MAX);
         let part_bytes = self.journal.part_bytes.min(part_bytes - part_bytes % BLOCK_ALIGN as u64);
-        let sizes = Sizes {
-            // By kind. The buffered journal holds batches for long only where nothing is synced.
-            parts_max: [own / 4 * 3, own / 4].map(|it| ((it / part_bytes) as usize).max(PARTS_MIN)),
-            usage: usage.clone(),
-        };
-        (Limits { part_bytes, ..self.journal }, sizes)
+        let parts_max = parts_max(all / count as u64, part_bytes);
+        (Limits { part_bytes, ..self.journal }, Sizes { parts_max, usage: usage.clone() })
     }
+
+    /// The bytes of all journals on a volume with this space.
+    pub(super) fn journals_bytes(&self, space: Space) -> u64 {
+        let of_volume = Some(space.total_bytes / VOLUME_SHARE).filter(|bytes| *bytes > 0);
+        self.journal_bytes.min(of_volume.unwrap_or(u64::MAX))
+    }
+}
+
+/// The most parts of a journal of so many `bytes`, by kind. The buffered one holds batches for long only where nothing is synced.
+pub(super) fn parts_max(bytes: u64, part_bytes: u64) -> [usize; 2] {
+    [bytes / 4 * 3, bytes / 4].map(|it| ((it / part_bytes) as usize).max(PARTS_MIN))
 }
 
 #[test]

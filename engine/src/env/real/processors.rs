@@ -1,4 +1,5 @@
-//! Chooses the processor of a shard: physical cores before their SMT siblings, and the NUMA nodes in turns.
+//! Chooses the processor of a shard: physical cores before their SMT siblings, and one NUMA node after the other.
+//! The first shards are the active ones, and they exchange messages.
 //!
 //! A shard has a processor while it holds a lock on its directory in sysfs, which the kernel gives
 //! back however the process ends. Only nodes that see the same sysfs see each other: containers
@@ -82,21 +83,21 @@ fn confine(cpus: &[usize]) -> io::Result<()> {
 }
 
 fn ordered(cpus: impl Iterator<Item = usize>, locate: impl Fn(usize) -> Location) -> Vec<usize> {
-    let (mut of_core, mut of_node) = (BTreeMap::new(), BTreeMap::new());
+    let mut of_core = BTreeMap::new();
     let mut ranked = Vec::from_iter(cpus.map(|cpu| {
         let Location { node, core } = locate(cpu);
         let sibling = *of_core.entry(core).and_modify(|count| *count += 1).or_insert(0);
-        (sibling, *of_node.entry((sibling, node)).and_modify(|count| *count += 1).or_insert(0), cpu)
+        (sibling, node, cpu)
     }));
     ranked.sort_unstable();
     ranked.into_iter().map(|it| it.2).collect()
 }
 
 #[test]
-fn physical_cores_come_first_and_numa_nodes_alternate() {
+fn physical_cores_come_first_and_fill_one_numa_node_after_the_other() {
     let adjacent = |cpu| Location { node: Some(cpu / 4), core: cpu / 2 * 2 };
-    assert_eq!(ordered(0..8, adjacent), [0, 4, 2, 6, 1, 5, 3, 7]);
-    let apart = |cpu| Location { node: Some(cpu % 4 / 2), core: cpu % 4 };
+    assert_eq!(ordered(0..8, adjacent), [0, 2, 4, 6, 1, 3, 5, 7]);
+    let apart = |cpu| Location { node: Some(cpu % 2), core: cpu % 4 };
     assert_eq!(ordered(0..8, apart), [0, 2, 1, 3, 4, 6, 5, 7]);
     assert_eq!(ordered([1, 2, 3].into_iter(), adjacent), [1, 2, 3]);
 }

@@ -1,0 +1,164 @@
+//! Takes an open log from one store to another of the same directory, which may be on another thread.
+//!
+//! 1. [`Log::flush_all`] makes its batches durable in the segments.
+//! 2. [`Log::leave_journal`] invalidates its entries. Shards replay their journals side by side, and a truncation
+//!    reaches only one of them, so two journals must never speak of one log.
+//! 3. [`Log::detach`] gives up its files and its cache, and [`Log::attach`] goes on with the rest of its memory.
+//!
+//! The last step writes nothing, so a crash at any point finds an ordinary log.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use super::ages::Ages;
+use super::compact::state::Compaction;
+use super::{CheckpointState, Counters, Holes, Inner, Log, Shared, State, Watches};
+use crate::config::LogConfig;
+use crate::env::Env;
+use crate::epochs::Epochs;
+use crate::ids::{Offset, TopicPartition};
+use crate::journal::Journal;
+use crate::mutants::is_active;
+use crate::producers::Producers;
+use crate::progress::Progress;
+use crate::segment::detached::DetachedSegment;
+use crate::wait::Watch;
+
+/// Bugs on purpose in the move of a partition between shards, which the simulation has to catch.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransferMutant {
+    /// The old shard's journal keeps the entries of a log that has left.
+    JournalRemembers,
+    /// A batch on its way to another shard does not keep its partition there, so a later one may overtake it.
+    LeaseStaysBehind,
+}
+
+/// A log between two stores.
+#[doc(hidden)]
+pub struct DetachedLog {
+    dir: PathBuf,
+    identity: TopicPartition,
+    checkpoint: CheckpointState,
+    committed: Offset,
+    config: LogConfig,
+    start: Offset,
+    progress: Progress,
+    segments: Vec<DetachedSegment>,
+    epochs: Epochs,
+    producers: Producers,
+    holes: Holes,
+    compaction: Compaction,
+    ages: Ages,
+    counters: Counters,
+}
+
+#[doc(hidden)]
+impl<E: Env> Log<E> {
+    /// Whether it is sound, and has no work that may take long.
+    pub fn may_detach(&self) -> bool {
+        let state = self.0.state.borrow();
+        state.ready(&self.0.shared.disk).is_ok()
+            && state.damage.is_empty()
+            && !state.compaction.is_running
+            && self.0.registration.is_some()
+    }
+
+    /// Begins to make the batches so far durable in the segments, with one flush of each volume if the logs are many.
+    /// Returns a future for each log, which ends when it has come so far or has ended.
+    pub fn flush_all(logs: &[Log<E>]) -> Vec<impl Future<Output = ()> + use<E>> {
+        let mut by_journal: Vec<(&Journal<E>, Vec<_>)> = Vec::new();
+        for log in logs.iter().filter(|log| !log.0.is_flushed()) {
+            let Some((journal, registration)) = log.0.journal() else { continue };
+            let entry = (registration.clone(), log.0.mark());
+            match by_journal.iter_mut().find(|(known, _)| known.is_same(journal)) {
+                Some((_, entries)) => entries.push(entry),
+                None => by_journal.push((journal, vec![entry])),
+            }
+        }
+        by_journal.into_iter().for_each(|(journal, entries)| journal.flush_soon(entries));
+        let each = logs.iter().map(|log| (log.0.flushed(), log.0.mark().position().value()));
+        each.map(|(flushed, position)| async move { _ = flushed.reach(position).await }).collect()
+    }
+
+    /// Makes the journal forget a log that is flushed. Logs that call this side by side share its writes.
+    pub async fn leave_journal(&self) {
+        let (mark, Some((journal, registration))) = (self.0.mark(), self.0.journal()) else {
+            return;
+        };
+        if self.0.is_flushed()
+            && registration.forgotten.get() < mark.position()
+            && (is_active(TransferMutant::JournalRemembers)
+                || journal.forget(&registration.name, mark.end()).await.is_ok())
+        {
+            registration.forgotten.set(mark.position());
+        }
+    }
+
+    /// Whether it has taken nothing since it [left the journal](Log::leave_journal).
+    pub fn has_left_journal(&self) -> bool {
+        let forgotten = self.0.registration.as_ref().map(|it| it.forgotten.get());
+        self.0.is_flushed() && forgotten == Some(self.0.mark().position())
+    }
+
+    /// Whether it can be detached now: it has left the journal, and this is its only handle. Each of its tasks has one.
+    pub fn is_detachable(&self) -> bool {
+        Rc::strong_count(&self.0) == 1
+            && self.may_detach()
+            && self.has_left_journal()
+            && self.0.state.borrow().segments.iter().all(|it| !it.has_work() && !it.replaced.get())
+    }
+
+    /// Ends a [detachable](Log::is_detachable) log in this store, and closes its watches.
+    pub fn detach(self) -> DetachedLog {
+        assert!(self.is_detachable(), "the caller has checked it in this turn");
+        let log = Rc::into_inner(self.0).expect("it has one handle");
+        log.registration.iter().for_each(|registration| registration.is_settled.set(true));
+        let state = log.state.into_inner();
+        state.watches.ending().iter().for_each(Watch::close);
+        DetachedLog {
+            dir: log.dir,
+            identity: log.identity,
+            checkpoint: log.checkpoint.get(),
+            committed: log.committed.get(),
+            config: LogConfig::clone(&state.config),
+            start: state.start,
+            progress: state.progress,
+            segments: state.segments.iter().map(|segment| segment.detach()).collect(),
+            epochs: state.epochs,
+            producers: state.producers,
+            holes: state.holes,
+            compaction: state.compaction,
+            ages: state.ages,
+            counters: state.counters,
+        }
+    }
+
+    /// Goes on with a log in a started store of its directory.
+    pub fn attach(env: &E, shared: &Shared<E>, log: DetachedLog) -> Log<E> {
+        let segments = VecDeque::from_iter(log.segments.into_iter().map(DetachedSegment::attach));
+        segments.iter().rev().skip(1).for_each(|segment| shared.on_closed(segment));
+        let (offsets, known) = ((log.start, log.progress.end()), (log.epochs, log.producers));
+        let (config, holes) = (Rc::new(log.config), (log.holes, log.compaction.cleaned));
+        let state = State {
+            watches: Watches::new(&log.progress),
+            progress: log.progress,
+            compaction: log.compaction,
+            ages: log.ages,
+            counters: log.counters,
+            ..State::opened(config, offsets, segments, known, holes, &shared.bounds)
+        };
+        let place = (log.dir.as_path(), log.identity);
+        let attached = Log::assemble(env, place, shared, state, (log.checkpoint, log.committed));
+        assert!(attached.has_left_journal(), "the store has a journal for its directory");
+        attached
+    }
+}
+
+impl<E: Env> Inner<E> {
+    fn is_flushed(&self) -> bool {
+        let progress = &self.state.borrow().progress;
+        progress.flushed() >= progress.appended()
+    }
+}
