@@ -1,7 +1,7 @@
 //! The driver that joins a log with this broker's replication role: appends, tickets, the high
 //! watermark, reads below it, and both ends of replication. It and its submodules are the only
 //! async part of this crate: [`ticket`] (producers wait on these), [`replicate`] (from leader to
-//! follower), [`notices`] (partitions with something to send), `durable` (the log's calls).
+//! follower), [`notices`] (partitions with something to send), `durable` (the log's calls), `transfer` (to another shard).
 //!
 //! Role changes and truncations take turns. Everything else is synchronous between two checks of
 //! the role.
@@ -38,6 +38,7 @@ pub mod replicate;
 pub mod ticket;
 pub mod tiered;
 pub mod transactions;
+mod transfer;
 mod uncommitted;
 pub mod verifications;
 
@@ -46,11 +47,14 @@ pub use notices::Notices;
 pub use replicate::{Accepted, FollowNews};
 pub use ticket::{Commit, Lost, Ticket};
 pub use transactions::{Isolation, Marker};
+#[doc(hidden)]
+pub use transfer::DetachedPartition;
 pub use verifications::{Guard, Verification};
 
 use newcomers::Newcomers;
 use ticket::{Latest, Reach};
 use tiered::Tiered;
+use transfer::Transit;
 use uncommitted::Uncommitted;
 use verifications::Verifications;
 
@@ -81,6 +85,9 @@ struct Inner<E: Env> {
     misplaced: Cell<bool>,
     /// See [`Accepted::Paused`].
     is_paused: Cell<bool>,
+    transit: Cell<Transit>,
+    /// The end of the last batch whose ticket waits for its commit.
+    promised: Cell<Offset>,
     /// See [`Partition::has_been_in_sync`].
     has_been_in_sync: Cell<bool>,
     /// Some batches are not durable yet.
@@ -132,6 +139,10 @@ impl<E: Env> Partition<E> {
         notices: &Notices,
     ) -> Partition<E> {
         let replica = Replica::new(me, config, log.committed());
+        Partition::assemble(env, log, me, replica, notices)
+    }
+
+    fn assemble(env: &E, log: Log<E>, me: BrokerId, replica: Replica, notices: &Notices) -> Self {
         let high_watermark = Watch::new(replica.high_watermark().value());
         let stable = Watch::new(log.last_stable(replica.high_watermark()).value());
         let inner = Rc::new(Inner {
@@ -145,6 +156,8 @@ impl<E: Env> Partition<E> {
             latest: RefCell::default(),
             misplaced: Cell::new(false),
             is_paused: Cell::new(false),
+            transit: Cell::default(),
+            promised: Cell::new(Offset::ZERO),
             has_been_in_sync: Cell::new(false),
             awaits_durable: Cell::new(false),
             is_timed: Cell::new(false),
@@ -281,7 +294,9 @@ impl<E: Env> Partition<E> {
             }
         }
         let all = acks == Acks::All;
-        if acks == Acks::Leader {
+        if all {
+            partition.promised.update(|promised| promised.max(appended.end));
+        } else if acks == Acks::Leader {
             partition.log.write_soon();
         }
         // Consumers wait for the high watermark, which waits for the device.
@@ -680,6 +695,7 @@ impl<E: Env> Inner<E> {
                 self.verifications.borrow_mut().clear();
                 if !matches!(change, Change::Leads) {
                     self.uncommitted.clear();
+                    self.promised.set(Offset::ZERO);
                 }
                 let ended = self.ended.replace(Rc::default());
                 let high_watermark = self.replica.borrow().high_watermark();

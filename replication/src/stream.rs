@@ -217,6 +217,12 @@ impl Stream {
         self.cursors.len()
     }
 
+    /// Its partitions.
+    #[doc(hidden)]
+    pub fn ids(&self) -> impl Iterator<Item = TopicPartition> {
+        self.cursors.keys().copied()
+    }
+
     /// Any partition may have news.
     pub fn stir_all(&mut self) {
         let ids: Vec<TopicPartition> = self.cursors.keys().copied().collect();

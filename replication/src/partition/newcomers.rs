@@ -44,7 +44,21 @@ struct Newcomer {
     _counted: Rc<()>,
 }
 
+/// The same between two shards: each one's first three fields, and the log's end.
+pub(super) struct DetachedNewcomers(Vec<(Producer, Instant, Offset)>, Offset);
+
 impl Newcomers {
+    pub fn detach(self) -> DetachedNewcomers {
+        let all = self.all.into_iter().map(|it| (it.began, it.came, it.since));
+        DetachedNewcomers(all.collect(), self.end)
+    }
+
+    pub fn attach(&mut self, DetachedNewcomers(all, end): DetachedNewcomers) {
+        let new =
+            |(began, came, since)| Newcomer { began, came, since, _counted: self.of_shard.clone() };
+        (self.all, self.end) = (all.into_iter().map(new).collect(), end);
+    }
+
     pub fn new(of_shard: Rc<()>) -> Newcomers {
         Newcomers { all: VecDeque::new(), of_shard, end: Offset::ZERO }
     }

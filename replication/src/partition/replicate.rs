@@ -12,7 +12,7 @@ use engine::log::{AppendError, Chunk, Limit, Prefix, ReadError, ReplicateError};
 
 use super::newcomers::Newcomers;
 use super::notices::Copied;
-use super::{Inner, Partition};
+use super::{Inner, Partition, Transit};
 use crate::fetcher::Delivery;
 use crate::follower::Step;
 use crate::leader::{Leader, LogMatch};
@@ -153,6 +153,9 @@ impl<E: Env> Partition<E> {
     /// while it is [paused](Accepted::Paused). Call this when [`super::Notices`] name this partition. The
     /// need to send a position is reported only once.
     pub fn follow_news(&self) -> Option<FollowNews> {
+        if self.0.transit.get() == Transit::Arrived {
+            self.0.transit.set(Transit::Staying);
+        }
         let leader =
             self.0.replica.borrow().follower().filter(|_| !self.0.is_paused.get())?.leader();
         let standing = self.standing()?;
@@ -183,7 +186,7 @@ impl<E: Env> Partition<E> {
     /// Applies a leader's response. Call it for one response at a time per partition, in order.
     pub async fn accept<B: Deref<Target = [u8]>>(&self, delivery: &Delivery<B>) -> Accepted {
         let partition = &self.0;
-        if partition.is_paused.get() {
+        if partition.is_paused.get() || partition.transit.get() != Transit::Staying {
             return Accepted::Paused;
         }
         if partition.is_moving_start.get() {

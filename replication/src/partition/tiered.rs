@@ -25,7 +25,7 @@ pub(super) struct Known {
 pub(super) struct Tiered {
     known: RefCell<Option<Rc<Known>>>,
     /// The log start that the leader of this epoch has been asked for.
-    wanted_start: Cell<(LeaderEpoch, Offset)>,
+    pub wanted_start: Cell<(LeaderEpoch, Offset)>,
 }
 
 impl<E: Env> Partition<E> {
