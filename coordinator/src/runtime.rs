@@ -16,6 +16,7 @@
 pub(crate) mod driver;
 mod mutant;
 mod transactions;
+mod transfer;
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -37,6 +38,8 @@ use crate::journal::{InTransaction, Journal, ProposeError, ReplayError};
 use crate::machine::{Machine, Stored};
 use driver::{Driver, Log, PendingCommit};
 pub use mutant::Mutant;
+#[doc(hidden)]
+pub use transfer::Suspended;
 
 /// Runs one machine. Cloning shares it; it lives on one shard.
 pub struct Runtime<E: Env, M: Machine>(Rc<Inner<E, M>>);
@@ -359,6 +362,10 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// Loads the machine, and sets it up.
 async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
+    if !inner.replaying.get() {
+        // It was resumed.
+        return;
+    }
     let begun = inner.env.now();
     let replayed = inner.replay().await;
     // A failure here is retried before the next request.
@@ -399,7 +406,7 @@ async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
 async fn keep_term<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
     while !inner.driver.has_ended() {
         future::or(inner.journal.led(), inner.driver.ended()).await;
-        if !inner.journal.is_led() {
+        if !inner.journal.is_led() || inner.driver.has_ended() {
             return inner.end(RequestError::NotCoordinator);
         }
         // The epoch is not over, but there is nothing to wait on: the log is changing state.

@@ -33,9 +33,12 @@ mod lookup;
 mod metadata;
 mod reads;
 mod sweep;
+mod transfer;
 mod upload;
 
 pub use reads::Reading;
+#[doc(hidden)]
+pub use transfer::DetachedJob;
 
 use arrivals::Arrivals;
 use lead::Leading;
@@ -86,6 +89,8 @@ struct Job {
     seen: Cell<(Option<LeaderEpoch>, Offset)>,
     /// No round of a leader begins before this time, after so many failures in a row.
     pause: Cell<(Instant, u32)>,
+    /// No round at all begins before this time: the replica is about to go to another shard.
+    rests_until: Cell<Instant>,
 }
 
 #[derive(Default)]
@@ -272,6 +277,9 @@ impl Archive {
             return;
         };
         job.arrivals.borrow_mut().note(job.frontier(&standing), standing.committed, now);
+        if now < job.rests_until.get() {
+            return;
+        }
         let next = now.after(settings.task_interval);
         if !job.eviction.is_running.get() && job.eviction.due.get() <= now {
             job.eviction.begin(Some(next));
@@ -321,7 +329,7 @@ impl Job {
     fn new(id: TopicPartition, replica: Rc<dyn Replica>) -> Job {
         let (policy, tier, arrivals, position, eviction, lead, leading, seen, pause) =
             Default::default();
-        let found = Cell::default();
+        let (found, rests_until) = Default::default();
         Job {
             id,
             replica,
@@ -335,6 +343,7 @@ impl Job {
             leading,
             seen,
             pause,
+            rests_until,
         }
     }
 

@@ -184,6 +184,29 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         change(&mut self.state.borrow_mut().soft);
     }
 
+    /// Whether its soft state is set up, and has no request parked in it.
+    pub fn is_steady(&self) -> bool {
+        let is_parked =
+            self.state.borrow().waiting.values().any(|it| matches!(it, Waiter::Open(Some(_))));
+        self.has_begun() && !self.is_beginning() && !self.has_ended() && !is_parked
+    }
+
+    /// Whether no reply and no effect waits for a commit. The task of an effect has a clone of the sink.
+    pub fn is_at_rest(&self) -> bool {
+        self.state.borrow().waiting.is_empty() && Rc::strong_count(&self.sink) == 1
+    }
+
+    /// Takes the soft state and the next token. The state may still name the tokens of callers that have left.
+    pub fn take_soft(&self) -> (M::Soft, u64) {
+        let state = &mut *self.state.borrow_mut();
+        (std::mem::take(&mut state.soft), state.next_token)
+    }
+
+    pub fn put_soft(&self, soft: M::Soft, next_token: u64) {
+        let state = &mut *self.state.borrow_mut();
+        (state.soft, state.next_token, state.begun) = (soft, next_token, true);
+    }
+
     /// Ends a [`Driver::sleep`]: the soft state has another deadline.
     pub fn wake(&self) {
         self.activity.raise(self.activity.value() + 1);

@@ -25,10 +25,13 @@ use super::Mutant;
 
 mod acknowledge;
 mod acquire;
+mod detached;
 mod snapshot;
 
 pub use acknowledge::{Acknowledgements, Answer, Refusal};
 pub use acquire::{Acquired, Acquisition, Batch, BatchKind, Demand};
+#[doc(hidden)]
+pub use detached::DetachedWindow;
 pub use snapshot::{Save, Snapshot, StoredRun, StoredState};
 
 /// A group's settings for its windows.

@@ -1,0 +1,53 @@
+//! Lets a machine go on in another runtime of the same leadership, without a load. So it keeps its soft state: sessions,
+//! timers, and rebalances that are under way.
+
+use engine::env::Env;
+use engine::ids::{LeaderEpoch, Offset};
+
+use super::{RequestError, Runtime};
+use crate::machine::Machine;
+
+/// The state of a machine between two runtimes.
+#[doc(hidden)]
+pub struct Suspended<M: Machine> {
+    epoch: LeaderEpoch,
+    applied: Offset,
+    hard: M::Hard,
+    soft: M::Soft,
+    next_token: u64,
+}
+
+#[doc(hidden)]
+impl<E: Env, M: Machine> Runtime<E, M> {
+    /// Whether it serves, and no request waits for other clients.
+    pub fn may_suspend(&self) -> bool {
+        let inner = &self.0;
+        !self.is_loading() && !inner.is_stale() && inner.driver.is_steady()
+    }
+
+    /// Whether it has no request and no effect under way either.
+    pub fn is_at_rest(&self) -> bool {
+        self.may_suspend() && self.0.driver.is_at_rest()
+    }
+
+    /// Ends a runtime that is [at rest](Runtime::is_at_rest), and takes its state.
+    pub fn suspend(&self) -> Suspended<M> {
+        assert!(self.is_at_rest(), "the caller has checked it in this turn");
+        let inner = &self.0;
+        let (hard, (soft, next_token)) = (inner.hard.take(), inner.driver.take_soft());
+        inner.end(RequestError::NotCoordinator);
+        Suspended { epoch: self.epoch(), applied: inner.applied.get(), hard, soft, next_token }
+    }
+
+    /// Gives a runtime that state in the turn in which it was made. It loads as usual if the log has gone on meanwhile.
+    pub fn resume(&self, state: Suspended<M>) {
+        let inner = &self.0;
+        assert!(self.is_loading() && inner.replays.value() == 0, "it has not begun");
+        if (state.epoch, state.applied) == (self.epoch(), inner.journal.end()) {
+            inner.hard.replace(state.hard);
+            inner.applied.set(state.applied);
+            inner.driver.put_soft(state.soft, state.next_token);
+            inner.replaying.set(false);
+        }
+    }
+}
