@@ -2,6 +2,7 @@
 //!
 //! | layer | holds |
 //! |---|---|
+//! | `placement`, `routes` | which shard owns a partition, and the leases that keep it there |
 //! | [`admission`] | whether and when work may begin: permits, quotas, pools |
 //! | [`storage`] | the log directories and their files |
 //! | [`options`], [`context`], [`deadline`] | what all work on one core shares: settings, the image, stores, time |
@@ -24,7 +25,8 @@ pub mod errors;
 pub mod options;
 pub mod partitions;
 pub mod peers;
-mod placement;
+pub(crate) mod placement;
+pub(crate) mod routes;
 pub mod shard;
 pub mod storage;
 

@@ -36,6 +36,7 @@ pub mod listeners;
 pub mod log;
 pub mod loggers;
 pub mod names;
+pub(crate) mod placement;
 pub mod properties;
 mod providers;
 pub mod settings;

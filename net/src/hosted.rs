@@ -26,6 +26,7 @@ use replication::Partition;
 use crate::broker::deadline;
 use crate::broker::decide::ask_controller;
 use crate::broker::errors;
+use crate::broker::routes::Use;
 use crate::broker::shard::Shard;
 use crate::config::internal::InternalTopic;
 use crate::env::NetEnv;
@@ -37,6 +38,7 @@ pub mod markers;
 mod memory;
 pub mod patterns;
 pub mod transactions;
+pub(crate) mod transfer;
 pub mod verification;
 
 /// How long a client that looks for a coordinator waits for the topic's creation, in milliseconds.
@@ -165,7 +167,8 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
             return;
         }
         self.machines.borrow_mut().retain(|_, running| running.journal.is_led());
-        if shard.phase.stopping.value() > 0 || !partition.is_leader() {
+        // The state of a partition that is leaving may be packed already.
+        if shard.phase.stopping.value() > 0 || !partition.is_leader() || partition.is_leaving() {
             return;
         }
         if self.machines.borrow().contains_key(&id) {
@@ -279,9 +282,11 @@ pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
     id: TopicPartition,
     request: M::Request,
 ) -> Result<M::Reply, ErrorCode> {
+    let lease = shard.routes.lease(Use::Write, [id]).await;
     let owner = shard.owner(id);
     if owner == shard.index {
         let reply = serve::<E, M>(shard, tenant, id, request).await;
+        drop(lease);
         // A machine may answer without waiting, and one request may have 100,000 questions.
         shard.env().turn().await;
         return reply;
@@ -289,7 +294,7 @@ pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
     let waits = M::waits(&request);
     let checked_at = M::needs_image(&request).then(|| shard.metadata.image_offset.value());
     let there = async move |shard: &Shard<E>| {
-        let image_offset = &shard.metadata.image_offset;
+        let (image_offset, _lease) = (&shard.metadata.image_offset, lease);
         if let Some(offset) = checked_at.filter(|offset| *offset > image_offset.value()) {
             let until = Some(shard.env().now().after(M::topic(shard).commit_max));
             let reached = deadline::in_time(shard, until, image_offset.reach(offset)).await;
@@ -330,6 +335,7 @@ pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
         return Err(ErrorCode::NotCoordinator);
     }
     memory::admit(shard, &machine, tenant, &mut request)?;
+    shard.partitions().work.on_step(id, 0);
     let commit_max = M::topic(shard).commit_max;
     let deadline = (!M::waits(&request)).then(|| shard.env().now().after(commit_max));
     match deadline::in_time(shard, deadline, machine.request(request)).await {

@@ -20,6 +20,7 @@
 //! | [`mirror`] | the copying of mirror topics from another cluster |
 //! | [`hosted`] | groups and transactions: machines whose state is an internal topic |
 //! | `share` | the windows of share groups on the partitions that a shard leads |
+//! | `scaling` | how many shards are active, and the moves of partitions between them |
 //! | [`api`] | the context of a request, the authorizer, the quotas, and the handlers |
 //! | [`server`] | a client's connection: its limits, its authentication, and the [`server::pipeline`] of its requests |
 //! | [`cluster`] | the broker's lifecycle, the metadata image, the controller's client and server |
@@ -61,6 +62,7 @@ pub mod metrics;
 pub mod mirror;
 pub mod process;
 pub mod replica;
+mod scaling;
 pub mod server;
 mod share;
 pub mod transport;

@@ -21,6 +21,8 @@ use crate::wire::apis::APIS;
 
 pub mod health;
 pub mod links;
+#[doc(hidden)]
+pub mod scaling;
 pub mod survey;
 
 /// The commit that the program was built from, once it has said so.
@@ -231,15 +233,26 @@ pub struct Metrics {
     pub links: links::Links,
     /// The troubles that it is healing.
     pub health: health::Health,
+    /// The use of its shards.
+    #[doc(hidden)]
+    pub scaling: scaling::Scaling,
     image: Mutex<Arc<Image>>,
 }
 
 impl Metrics {
     /// For so many shards.
     pub fn new(shards: usize) -> Metrics {
+        let scaling = scaling::Scaling::new(shards);
         let shards = (0..shards).map(|_| ShardMetrics::default()).collect();
         let (limits, links, health) = Default::default();
-        Metrics { shards, limits, links, health, image: Mutex::new(Arc::new(Image::empty())) }
+        Metrics {
+            shards,
+            limits,
+            links,
+            health,
+            scaling,
+            image: Mutex::new(Arc::new(Image::empty())),
+        }
     }
 
     /// Records shard 0's current image.

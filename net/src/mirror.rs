@@ -30,12 +30,14 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::metrics::links::Links;
 use entry::Entry;
+use transfer::{Leaving, is_leaving};
 
 mod client;
 mod connection;
 mod entry;
 mod fetcher;
 mod locate;
+pub(crate) mod transfer;
 
 pub(crate) use client::allowlist;
 pub use client::{allowed_connector, check_allowed, connector};
@@ -151,7 +153,9 @@ impl<E: NetEnv> Source<E> {
             let seen = images.value();
             let Some(is_complete) = self.reconcile(&self.shard.image()) else { break };
             pause = if is_complete { SUPERVISE_PAUSE } else { pause };
-            let changed = async { _ = future::or(images.reach(seen + 1), stopping.reach(1)).await };
+            let moves = &self.shard.state::<Leaving<E>>().changes;
+            let changed = future::or(images.reach(seen + 1), moves.reach(moves.value() + 1));
+            let changed = async { _ = future::or(changed, stopping.reach(1)).await };
             future::or(changed, self.sleep(pause)).await;
             pause = match images.value() == seen {
                 true => (pause * 2).min(SUPERVISE_PAUSE),
@@ -182,7 +186,7 @@ impl<E: NetEnv> Source<E> {
             let Some(topic) = image.topic_by_id(id) else { continue };
             for (partition, known) in topic.partitions().filter(|(_, it)| it.leader == me) {
                 let id = TopicPartition { topic: id, partition };
-                if !self.shard.owns(id) {
+                if !self.shard.owns(id) || is_leaving(&self.shard, id) {
                     continue;
                 }
                 let entry = match old.get(&id).filter(|it| it.mirroring.is_current()) {
@@ -197,6 +201,9 @@ impl<E: NetEnv> Source<E> {
                 entries.extend(entry.map(|entry| (id, entry)));
             }
         }
+        let known = &self.shard.state::<Leaving<E>>().entries;
+        known.borrow_mut().retain(|_, entry| entry.strong_count() > 0);
+        known.borrow_mut().extend(entries.iter().map(|(id, entry)| (*id, Rc::downgrade(entry))));
         self.entries.replace(entries);
         self.retire(old);
         self.publish(self.entries.borrow().values());

@@ -177,6 +177,8 @@ fn serve(
     let shown = Vec::from_iter(resolved.shown());
     let config = &mut resolved.config;
     memory::detect(config);
+    shards::confine(&shown)?;
+    shards::count_listed(config, &shown);
     let shards = shards::count(config);
     let cluster = config.cluster.as_ref();
     let for_brokers = cluster.map(|it| &*it.peer_listener);

@@ -62,7 +62,7 @@ pub(crate) mod guard;
 pub mod pipeline;
 mod shared_listener;
 
-use affinity::Affinity;
+use affinity::{Affinity, Reason};
 use authentication::Authentication;
 use guard::{Times, Transfer};
 use pipeline::Started;
@@ -123,6 +123,8 @@ enum End {
     Closed,
     #[error("the broker is stopping")]
     Stopping,
+    #[error("the partitions of its stream have moved to another shard")]
+    Misplaced,
     #[error("its authentication failed")]
     Unauthenticated,
     #[error("its session expired while a request waited")]
@@ -154,13 +156,13 @@ struct Arrival {
     authentication: Authentication,
     counted: Option<Counted>,
     tls: Option<Tls>,
-    /// The bytes that another shard has read and not handled.
-    unhandled: Option<Vec<u8>>,
+    /// Why another shard has sent it, and the bytes that that shard has read and not handled.
+    moved: Option<(Reason, Vec<u8>)>,
 }
 
 /// Serves a connection until it ends. `pass` keeps the shard from stopping before that.
 async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, pass: Pass) {
-    let Arrival { authentication, counted, tls, unhandled } = arrival;
+    let Arrival { authentication, counted, tls, moved } = arrival;
     let channel = Channel::<E>::new(stream);
     channel.set_tls(tls);
     let account = shard.0.budget.account(Tenant::of_host(channel.socket.peer().ip()));
@@ -211,7 +213,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         }
         writer.end_task();
     });
-    let end = connection.read_all(authentication, unhandled).await;
+    let end = connection.read_all(authentication, moved).await;
     if let Err(end) = end {
         connection.log(&end);
         // The writer answers the started requests, then ends. It waits for nothing new, unless the
@@ -239,7 +241,7 @@ impl<E: NetEnv> Connection<E> {
     fn log(&self, end: &End) {
         let peer = self.channel.socket.peer();
         match end {
-            End::Closed | End::Stopping | End::Unauthenticated => {
+            End::Closed | End::Stopping | End::Misplaced | End::Unauthenticated => {
                 tracing::debug!(%peer, "connection closed: {end}");
             }
             End::Io(error) if error.kind() != io::ErrorKind::InvalidData => {
@@ -255,14 +257,13 @@ impl<E: NetEnv> Connection<E> {
     async fn read_all(
         &self,
         mut authentication: Authentication,
-        arrived: Option<Vec<u8>>,
+        moved: Option<(Reason, Vec<u8>)>,
     ) -> Result<(), End> {
         let bytes_max = self.shard.options().broker.request_bytes_max;
         let mut inbox = Inbox::counted(bytes_max, &self.account);
-        let mut affinity = Affinity::default();
-        if let Some(arrived) = arrived {
+        let mut affinity = Affinity::new(&self.shard, moved.as_ref().map(|(reason, _)| *reason));
+        if let Some((_, arrived)) = moved {
             inbox.resume(arrived);
-            affinity = Affinity::settled();
         }
         let turns = self.shard.connections().handshakes(self.listener.role);
         let handshake = authentication.handshake(self.shard.env(), &self.channel, turns);
@@ -296,8 +297,11 @@ impl<E: NetEnv> Connection<E> {
                 continue;
             };
             self.settle_role(&mut authentication, &frame).await?;
+            if self.is_stream_misplaced(&mut affinity) {
+                return Err(End::Misplaced);
+            }
             if let Some(to) = self.better_shard(&mut affinity, &frame)
-                && let Some(detached) = Box::pin(self.detach_for(to)).await
+                && let Some(detached) = Box::pin(self.detach_for(to.0)).await
             {
                 self.move_to(to, detached, authentication, inbox.arrived_from(&frame));
                 return Ok(());

@@ -33,6 +33,8 @@ pub(crate) mod inspect;
 mod partition;
 pub(crate) mod store;
 
+pub(crate) use partition::transfer;
+
 /// The `share.version` from which on there are dead letters.
 const DEAD_LETTERS_LEVEL: i16 = 2;
 

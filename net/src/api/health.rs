@@ -46,6 +46,14 @@ pub async fn describe<E: NetEnv>(
         })
     });
     let read = |count: &AtomicU64| count.load(Ordering::Relaxed).cast_signed();
+    let (scaling, width) = (&shard.options().metrics.scaling, shard.routes.width());
+    let loads = scaling.loads().take(if shard.routes.is_fixed() { 0 } else { width });
+    let placed = image.topic_by_id(request.placed_topic).into_iter().flat_map(|it| it.partitions());
+    let owners =
+        placed.map(|(partition, known)| match known.replicas.contains(&shard.options().me) {
+            true => shard.owner(TopicPartition { topic: request.placed_topic, partition }) as i32,
+            false => -1,
+        });
     let handover_age = health.handed_over_at().map(|at| shard.env().wall().millis_since(at));
     Ok(context.encode(&DescribeHealthResponse {
         error_code: ErrorCode::None,
@@ -59,6 +67,10 @@ pub async fn describe<E: NetEnv>(
         failed_dirs: shard.stores.dirs.all.iter().filter(|dir| dir.has_failed()).count() as i32,
         offline: read(&health.unscrubbed),
         shards: shard.count as i32,
+        active_shards: width as i32,
+        shard_loads: loads.map(|load| (load * 1_000.0).round() as i32).collect(),
+        shard_moves: read(&scaling.moves),
+        owners: owners.collect(),
         bucket_faults: faults
             .map(|it| BucketFault { cause: it.cause.name().into(), message: it.message.into() })
             .collect(),
@@ -131,8 +143,7 @@ pub async fn read_replica<E: NetEnv>(
     };
     let response = match context.authorize(Operation::ClusterAction, Resource::Cluster) {
         Err(code) => Err(code),
-        Ok(()) if shard.owns(id) => Box::pin(read(shard)).await,
-        Ok(()) => shard.call(shard.owner(id), read).answer().await,
+        Ok(()) => Box::pin(shard.on_owner(id, read)).await,
     };
     let refusal = |error_code| ReadReplicaResponse { error_code, ..Default::default() };
     Ok(context.encode(&response.unwrap_or_else(refusal)))

@@ -23,7 +23,8 @@ use coordinator::image::Image;
 use coordinator::transaction::request::Producer;
 use engine::batch::Header;
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
-use engine::mutants::armed;
+use engine::log::TransferMutant;
+use engine::mutants::{armed, is_active};
 use engine::time::Instant;
 use replication::mutant::Mutant;
 use replication::{Acks, Ticket};
@@ -43,6 +44,7 @@ use crate::broker::deadline;
 use crate::broker::errors;
 use crate::broker::forwarded;
 use crate::broker::partitions::Unavailable;
+use crate::broker::routes::{Lease, Use};
 use crate::broker::shard::Shard;
 use crate::broker::topic_of;
 use crate::env::NetEnv;
@@ -218,6 +220,7 @@ pub async fn start<E: NetEnv>(
         bytes: frame.len(),
         calls: Vec::new(),
     };
+    let routed = shard.routes.version();
     let mut shares = produce.resolve(shard, context, frame, request);
     produce.refuse_repeated(&mut shares);
     // The rare steps are boxed, so that other connections do not pay for their state.
@@ -237,6 +240,14 @@ pub async fn start<E: NetEnv>(
     if let Some(id) = request.transactional_id {
         Box::pin(produce.verify(shard, context, id, frame, &mut shares)).await;
     }
+    let ids = shares.iter().flat_map(|share| &share.parts).map(|part| part.id);
+    let mut lease = shard.routes.lease(Use::Write, ids).await;
+    if shard.routes.version() != routed {
+        shares = Box::pin(regroup(shard, shares)).await;
+    }
+    if is_active(TransferMutant::LeaseStaysBehind) {
+        lease = Lease::default();
+    }
     let call = |parts| ProduceCall {
         connection: (shard.index, connection),
         account: account.clone(),
@@ -247,6 +258,7 @@ pub async fn start<E: NetEnv>(
         acks,
         timeout,
         parts,
+        _lease: lease.clone(),
     };
     let mut own = None;
     for Share { owner, positions, parts } in shares {
@@ -262,6 +274,21 @@ pub async fn start<E: NetEnv>(
         produce.own = Some((positions, appending.finish(shard.partitions()).await));
     }
     produce
+}
+
+/// Sorts the batches anew, because partitions have moved to other shards while the request waited.
+async fn regroup<E: NetEnv>(shard: &Shard<E>, before: Shares) -> Shares {
+    let mut shares = Shares::new();
+    for (position, part) in before.into_iter().flat_map(|it| it.positions.into_iter().zip(it.parts))
+    {
+        let share = share_of(&mut shares, shard.owner(part.id), 1);
+        share.positions.push(position);
+        share.parts.push(part);
+    }
+    if let Some(Share { parts, .. }) = shares.iter().find(|it| it.owner == shard.index) {
+        append::open_all(shard.partitions(), parts.iter().map(|part| part.id)).await;
+    }
+    shares
 }
 
 /// Most bad records that one response names. Beyond that, each batch names its first.
@@ -344,7 +371,7 @@ impl<E: NetEnv> Produce<E> {
                     }
                     (None, Some((topic, _)), Some(records)) => {
                         let id = TopicPartition { topic, partition: index };
-                        let expected = asked.partitions.len().div_ceil(shard.count);
+                        let expected = asked.partitions.len().div_ceil(shard.routes.width());
                         let share = share_of(&mut shares, shard.owner(id), expected);
                         share.positions.push(self.entries.len() as u32);
                         let range = frame.range_of(records.bytes());

@@ -18,16 +18,17 @@ use engine::config::LogConfig;
 use engine::env::Queue;
 use engine::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use engine::time::{Clock, Instant};
-use engine::wait::{Gate, Watch};
+use engine::wait::{Gate, Turns, Watch};
 use futures_lite::future;
 
 use crate::broker::admission::shard_usage::ShardUsage;
 use crate::broker::log_dirs::Stores;
 use crate::broker::options::Options;
-use crate::broker::placement::Placement;
 use crate::broker::queues::{Place, Queues, Work};
+use crate::broker::routes::Routes;
 use crate::broker::usage::{Ledger, Meter};
 use crate::config::dynamic::Dynamic;
+use crate::config::placement::Mode;
 use crate::config::topic as topic_config;
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};
@@ -79,6 +80,10 @@ pub(crate) struct MetadataView {
     pub image_offset: Watch,
     /// On shard 0: raised to the offset of the image that every shard has.
     pub published: Watch,
+    /// On shard 0: held while an image is on its way to the others, or a partition between two of them.
+    pub publishing: Turns,
+    /// On shard 0: how many replicas the images have given this broker.
+    pub added: Watch,
     /// Settings that may change while the broker runs, as the image has them.
     pub dynamic: RefCell<Rc<Dynamic>>,
     /// Empty unless this broker is cut off.
@@ -94,7 +99,9 @@ pub struct ShardContext<E: NetEnv> {
     /// The shard's number, of `count`.
     pub(crate) index: usize,
     pub(crate) count: usize,
-    placement: Arc<Placement>,
+    pub(crate) routes: Routes,
+    /// Odd while it is parked: it is not active, and has no partition.
+    pub(crate) parking: Watch,
     pub(crate) options: Arc<Options>,
     pub(crate) phase: Phase,
     pub(crate) metadata: MetadataView,
@@ -117,6 +124,7 @@ impl<E: NetEnv> ShardContext<E> {
             env.set_clock(Clock::Unsure);
         }
         let stores = Stores::new(env, options.dirs.clone(), options.store(index, count));
+        let is_fixed = Mode::of(&options.settings, count) == Mode::Fixed;
         let none = Overrides::new;
         let connections = &options.broker.connections;
         let dynamic = Dynamic::new(&options.log, &options.limits, connections, none(), none());
@@ -124,7 +132,8 @@ impl<E: NetEnv> ShardContext<E> {
             env: env.clone(),
             index,
             count,
-            placement: Placement::shared(count),
+            routes: Routes::new(count, is_fixed),
+            parking: Watch::new((!is_fixed && index > 0).into()),
             usage: ShardUsage::new(env, options.usage.clone(), count > 1),
             options,
             phase: Phase::default(),
@@ -132,6 +141,8 @@ impl<E: NetEnv> ShardContext<E> {
                 image: RefCell::new(Arc::new(Image::empty())),
                 image_offset: Watch::new(0),
                 published: Watch::new(0),
+                publishing: Turns::private(1),
+                added: Watch::new(0),
                 dynamic: RefCell::new(Rc::new(dynamic)),
                 resignations: RefCell::new(None),
                 control: RefCell::new(None),
@@ -227,10 +238,22 @@ impl<E: NetEnv> ShardContext<E> {
         Some(Partition { leader, leader_epoch, ..known.clone() })
     }
 
-    /// The shard that owns a partition: computed, never stored, so that another number of shards
+    /// The shard that owns a partition at this moment. That is never stored, so another number of shards
     /// is only a restart.
     pub fn owner(&self, of: TopicPartition) -> usize {
-        self.placement.owner(of)
+        self.routes.owner(of)
+    }
+
+    pub(crate) fn is_parked(&self) -> bool {
+        self.parking.value() % 2 == 1
+    }
+
+    /// Waits while the shard is parked, so that its rounds set no timer.
+    pub(crate) async fn unparked(&self) {
+        if self.is_parked() {
+            let woken = self.parking.reach(self.parking.value() + 1);
+            let _ = future::or(woken, self.phase.stopping.reach(1)).await;
+        }
     }
 
     /// Whether this shard owns it.

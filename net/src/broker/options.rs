@@ -12,7 +12,7 @@ use engine::config::{EngineLimits, LogOverrides};
 use engine::ids::BrokerId;
 use engine::journal;
 use engine::log::Bounds;
-use engine::store::IoMode;
+use engine::store::{IoMode, Share};
 use nix::sys::resource::{Resource, getrlimit};
 use replication::config::ReplicationConfig;
 use security::Security;
@@ -25,6 +25,7 @@ use crate::broker::admission::replica_rates::Throttle;
 use crate::broker::admission::share_session::SessionTable;
 use crate::broker::log_dirs::{LogDir, LogDirs};
 use crate::broker::usage::Usage;
+use crate::config::placement::Mode;
 use crate::config::store::StoreConfig;
 use crate::config::{BrokerConfig, Resolved, Shown, Source};
 use crate::limits::sizing::Sizing;
@@ -190,7 +191,29 @@ impl Options {
         options.journal_bytes = store.journal_bytes;
         (options.shard, options.journal, options.bounds) =
             ((index, count), self.journal, self.bounds);
+        if Mode::of(&self.settings, count) != Mode::Fixed {
+            let (most, first) =
+                (self.share(1, count), self.share(if index == 0 { 1 } else { count }, count));
+            options.bounds.written_files_max = most.written_files_max;
+            options.share = Some(Share { is_parked: index > 0, ..first });
+        }
         options
+    }
+
+    /// The limits of a shard's stores while `width` of `count` shards divide them, before its log directories do.
+    pub(super) fn share(&self, width: usize, count: usize) -> Share {
+        let (sizing, store) = (self.sizing.narrowed(width), StoreConfig::of(&self.settings));
+        let widened = |own: usize| own.saturating_mul(count) / width;
+        let pending_bytes = |sizing: &Sizing| sizing.pending_bytes(&self.broker) as f64;
+        let growth = pending_bytes(&sizing) / pending_bytes(&self.sizing);
+        Share {
+            stores: width,
+            cache_bytes: sizing.cache_bytes(&self.broker, &store) / width,
+            waiting_bytes_max: (self.journal.waiting_bytes_max as f64 * growth) as usize,
+            old_files_max: widened(self.bounds.old_files_max).min(Bounds::default().old_files_max),
+            written_files_max: widened(self.bounds.written_files_max),
+            is_parked: false,
+        }
     }
 }
 

@@ -6,6 +6,7 @@
 //! * `scrub` looks for damage, and [`repair`] mends it from other replicas. `renewal` rebuilds a whole copy once `proof` has
 //!   found a substitute, and `kept` removes the old files.
 //! * [`moves`] takes a partition to another log directory. `producers` counts idempotent producers. `tiers` and `tier_host` join a partition with the bucket.
+//! * `transfer` takes a partition to another shard, and `work` estimates what each one costs.
 //! * `table`, `stale`, `unopened`, `pending_moves` and `recount` are parts of the state.
 
 use std::cell::{Cell, RefCell};
@@ -23,6 +24,7 @@ use engine::ids::{TopicId, TopicPartition};
 use engine::log::OpenError;
 use engine::log::moving::remove_mark;
 use engine::prefetch::ROUND_ITEMS_MAX;
+use engine::time::Instant;
 use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
@@ -64,7 +66,9 @@ pub(super) mod table;
 pub mod throttle;
 mod tier_host;
 mod tiers;
+pub(crate) mod transfer;
 mod unopened;
+pub(crate) mod work;
 
 pub use crate::broker::shard::{strays, survey};
 pub use crate::broker::storage::log_dirs;
@@ -203,6 +207,9 @@ pub struct Partitions<E: NetEnv> {
     deleted: RefCell<BTreeSet<TopicPartition>>,
     stale: Stale,
     moves: Moves,
+    /// Partitions that are to move to another shard, each with the time until which it begins no long work.
+    expected: RefCell<BTreeMap<TopicPartition, Instant>>,
+    pub(crate) work: work::Work,
     pub(crate) unopened: RefCell<Unopened>,
     /// Partitions whose damaged ranges are being repaired.
     repairing: RefCell<BTreeSet<TopicPartition>>,
@@ -233,6 +240,8 @@ impl<E: NetEnv> Partitions<E> {
             peers: Peers::default(),
             stale: Stale::default(),
             moves: Moves::default(),
+            expected: RefCell::default(),
+            work: work::Work::default(),
             unopened: RefCell::default(),
             notices: Notices::new(cx.options().uncommitted_mib.clone()),
             traffic: RefCell::default(),
@@ -349,10 +358,10 @@ impl<E: NetEnv> Partitions<E> {
         let topic = self.cx.image().topic_by_id(id.topic).ok_or(Unavailable::Unknown)?.clone();
         let partition = topic.partition(id.partition).ok_or(Unavailable::Unknown)?.clone();
         let me = self.cx.options().me;
-        if !partition.replicas.contains(&me) {
+        // A task in the background has no lease, so its partition may have moved to another shard.
+        if !partition.replicas.contains(&me) || !self.cx.owns(id) {
             return Err(Unavailable::NotLeader);
         }
-        assert!(self.cx.owns(id), "a partition is opened by its owner");
         let opening = Opening::begin(&self.places, id);
         // This watch is never closed.
         let _ = self.cx.phase.prepared.reach(1).await;

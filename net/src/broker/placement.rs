@@ -1,6 +1,6 @@
 //! The placement of partitions on a broker's shards, pure.
 //!
-//! It depends only on the partition and the number of shards. So nothing is stored, and a leader and its
+//! It depends only on the partition and the number of active shards. So nothing is stored, and a leader and its
 //! followers use the same shard if they have equally many: a replication stream stays on one thread.
 //!
 //! Round robin would not do. The controller stripes a topic over n brokers, so each leads every n-th

@@ -5,7 +5,8 @@
 //! there and one back, grouped by shard; its own partitions are function calls. [`calls`] travel over the
 //! [`mesh`].
 //!
-//! * `start` builds a shard, `image` applies the cluster's metadata to it, and `queries` asks the other shards.
+//! * `start` builds a shard, `image` applies the cluster's metadata to it, `width` sizes its limits, and
+//!   `queries` asks the other shards.
 //! * [`forwarded`] appends for other shards, and `ready_set` tells a consumer or follower which partitions have changed.
 //! * [`isr`] and `decide` talk to the controller. `handover` gives up leaderships that no follower reaches.
 //! * `background` begins the rounds of maintenance, and `scrubber` those of the scrub. [`strays`] removes leftover files, and [`survey`] serves the metrics.
@@ -45,6 +46,7 @@ pub(crate) mod scrubber;
 mod start;
 pub mod strays;
 pub mod survey;
+mod width;
 
 pub use crate::broker::context::{Control, QuorumStatus};
 pub use crate::broker::options::{Options, QuorumOptions};

@@ -50,7 +50,8 @@ pub(super) async fn gather<E: NetEnv>(shard: &Shard<E>, epoch: BrokerEpoch) -> R
         if state != DirState::Healthy && dirs.len() == 1 {
             report.dirs.push(DirReport::new(state, None));
         } else if state != DirState::Healthy {
-            let partitions = in_time(shard, until, placed_in(shard, at)).await.unwrap_or_default();
+            let placed = shard.routes.while_still(async || placed_in(shard, at).await);
+            let partitions = in_time(shard, until, placed).await.unwrap_or_default();
             report.dirs.push(DirReport::new(state, Some(partitions)));
         }
     }

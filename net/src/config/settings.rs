@@ -204,6 +204,8 @@ pub static SETTINGS: &[Setting] = &[
         "Binds each shard to a core of its own. Turn it off in containers that share their cores.",
         Apply::Flag(|config, pins| config.pins_shards = pins),
     ),
+    super::placement::CORES,
+    super::placement::PLACEMENT,
     row(
         "io.runtime",
         Values::Text,

@@ -97,12 +97,14 @@ impl<E: NetEnv> Host<E, Groups> {
         if topics.is_empty() {
             return;
         }
-        for (_, runtime) in self.all() {
+        for (id, runtime) in self.all() {
+            let lease = shard.routes.pin(id);
             let forget = Request::ForgetTopics(topics.clone(), View::new(shard.image()));
             // Not in the background: this must come before a commit for a new topic of that name.
             shard.env().spawn(Queue::Request, async move {
                 // A machine that ends meanwhile leaves them to their retention, as in Kafka.
                 let _ = runtime.request(forget).await;
+                drop(lease);
             });
         }
     }
@@ -156,13 +158,9 @@ pub async fn commit_in_transaction<E: NetEnv>(
     if location.leader != Some(shard.options().me) {
         return Err(ErrorCode::NotCoordinator);
     }
-    let owner = shard.owner(location.partition);
-    if owner == shard.index {
-        return commit_here(shard, location.partition, by, commit).await;
-    }
     let there =
         async move |shard: &Shard<E>| commit_here(shard, location.partition, by, commit).await;
-    shard.call(owner, there).answer().await
+    shard.on_owner(location.partition, there).await
 }
 
 /// The same on the shard of the group: the partition of `__consumer_offsets` is part of the

@@ -20,7 +20,7 @@ use replication::Marker;
 
 use super::groups::OFFSETS_TOPIC;
 use super::transactions::TRANSACTIONS_TOPIC;
-use super::{Hosted, ask_partition, machine};
+use super::{Hosted, machine, serve};
 use crate::broker::append;
 use crate::broker::concurrency::together;
 use crate::broker::deadline;
@@ -105,7 +105,10 @@ async fn send_once<E: NetEnv>(
         left = write_all(shard, &marker, left).await;
         if left.is_empty() {
             let done = Request::MarkersWritten(effect.decision.clone());
-            match ask_partition::<E, Transactions>(shard, Tenant::BROKER, location, done).await {
+            // Not by a new lease: a move of the machine waits for this one.
+            let told = serve::<E, Transactions>(shard, Tenant::BROKER, location, done).await;
+            shard.env().turn().await;
+            match told {
                 Ok(_) | Err(ErrorCode::NotCoordinator) => return,
                 Err(_) => {}
             }

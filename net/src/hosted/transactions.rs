@@ -78,8 +78,12 @@ impl<E: NetEnv> Hosted<E> for Transactions {
         let sink = move |effect: WriteMarkers| {
             // The shard owns this machine.
             let Some(sending) = sending.upgrade().map(Shard) else { return };
-            let sent = markers::send(sending.clone(), id, epoch, effect);
-            sending.env().spawn(Queue::Request, sent);
+            let (lease, sent) =
+                (sending.routes.pin(id), markers::send(sending.clone(), id, epoch, effect));
+            sending.env().spawn(Queue::Request, async move {
+                sent.await;
+                drop(lease);
+            });
         };
         Runtime::lead_with(shard.env(), journal, config, sink)
     }

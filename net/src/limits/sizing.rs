@@ -85,6 +85,10 @@ fn shard_bytes(memory_bytes: usize, shards: usize) -> usize {
     (shared(memory_bytes) / shards).max(SHARD_BYTES_MIN)
 }
 
+fn request_bytes(shard_bytes: usize) -> usize {
+    (shard_bytes / 16).min(1 << 30)
+}
+
 impl Sizing {
     /// The capacities for these settings, where the process may open so many files. A setting of 0 follows the memory.
     pub fn new(config: &BrokerConfig, shards: usize, descriptors: usize) -> Sizing {
@@ -99,11 +103,19 @@ impl Sizing {
             shards,
             connections_max,
             connections_default: connections_in(memory_bytes, config).min(connections_max),
-            request_bytes: or(config.shard_queued_bytes_max, (of_shard / 16).min(1 << 30)),
+            request_bytes: or(config.shard_queued_bytes_max, request_bytes(of_shard)),
             producers: or(config.shard_producers_max * shards, sixteenth / PRODUCER_BYTES),
             coordinator_bytes: or(config.limits.coordinator_bytes_max, sixteenth),
             decompressed_bytes: or(config.limits.decompressed_bytes_max, decompressed_bytes),
         }
+    }
+
+    /// The capacities of each shard while only so many are active. One that is set stays.
+    pub(crate) fn narrowed(&self, shards: usize) -> Sizing {
+        let automatic = |shards| request_bytes(shard_bytes(self.memory_bytes, shards));
+        let is_set = self.request_bytes != automatic(self.shards);
+        let request_bytes = if is_set { self.request_bytes } else { automatic(shards) };
+        Sizing { shards, request_bytes, ..*self }
     }
 
     /// The most connections under this value of `max.connections`.

@@ -34,6 +34,7 @@ use crate::hosted;
 use crate::metrics::survey::Survey;
 use crate::mirror;
 use crate::replica;
+use crate::scaling;
 use crate::server;
 
 /// How long connections may take to end when the broker stops.
@@ -204,6 +205,9 @@ pub async fn run_shard<E: NetEnv>(
     if shard.options().quorum.is_some() {
         env.spawn(Queue::Replication, replica::follower::run(shard.clone()));
         env.spawn(Queue::Replication, isr::alter_partitions(shard.clone()));
+    }
+    if index == 0 && !shard.routes.is_fixed() {
+        env.spawn(Queue::Replication, scaling::run(shard.clone()));
     }
     process.ready();
     let stopped = async {
@@ -459,6 +463,9 @@ impl<E: NetEnv> Shard<E> {
         let twice = stores.look(env, (self.index, self.count), |id| self.owner(id)).await;
         for one in twice.map_err(NodeError::Journal)? {
             self.partitions().settle_twice(one).await;
+        }
+        if !self.routes.is_fixed() {
+            self.fit();
         }
         self.phase.prepared.raise(1);
         Ok(())

@@ -5,15 +5,51 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use engine::env::real::{RealEnv, Runtime, ShardOptions, Shards, StartError, start_shards};
+use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::unistd::Pid;
 
 use super::checks::{self, Failed, Note};
 use super::resolve;
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, Shown, placement};
 use crate::limits::sizing::shards_max;
 
 /// The shards of a broker with these settings, on this machine.
 pub fn count(config: &BrokerConfig) -> usize {
     count_for(config, std::thread::available_parallelism().map_or(1, NonZeroUsize::get))
+}
+
+/// Lets `shards` count the processors of `shards.cores`, if that is set.
+#[doc(hidden)]
+pub fn count_listed(config: &mut BrokerConfig, settings: &[Shown]) {
+    let listed = placement::cores(settings).len();
+    let shards = settings.iter().find(|it| it.name == "shards").and_then(|it| it.value.as_deref());
+    let count = match shards.map(str::trim) {
+        Some("all") => listed,
+        Some("half") => listed.div_ceil(2),
+        Some("auto") => listed.min(shards_max(config)),
+        _ => 0,
+    };
+    config.shards = NonZeroUsize::new(count).or(config.shards);
+}
+
+/// Confines this thread to those processors, and with it all threads that it starts.
+#[doc(hidden)]
+pub fn confine(settings: &[Shown]) -> Result<(), String> {
+    let (listed, me, mut set) = (placement::cores(settings), Pid::from_raw(0), CpuSet::new());
+    if listed.is_empty() {
+        return Ok(());
+    }
+    let failed = |error| format!("shards.cores cannot be applied: {error}");
+    let allowed = sched_getaffinity(me).map_err(failed)?;
+    for core in listed {
+        if allowed.is_set(core) != Ok(true) {
+            return Err(format!(
+                "shards.cores names processor {core}, which this machine lacks or this process may not use"
+            ));
+        }
+        set.set(core).map_err(failed)?;
+    }
+    sched_setaffinity(me, &set).map_err(failed)
 }
 
 fn count_for(config: &BrokerConfig, cores: usize) -> usize {
@@ -98,4 +134,29 @@ fn a_broker_for_other_machines_takes_all_cores() {
     assert_eq!(count_for(&config, 8), 2);
     config.shards = NonZeroUsize::new(3);
     assert_eq!(count_for(&config, 8), 3);
+}
+
+#[test]
+fn a_list_of_cores_confines_the_broker_and_counts_its_shards() {
+    use crate::config::{Inputs, resolve};
+    let with = |shards: &str, cores: String| {
+        let flags =
+            vec![("--test", "shards", shards.to_owned()), ("--test", "shards.cores", cores)];
+        let mut resolved = resolve(Inputs { flags, ..Inputs::default() }).expect("they are valid");
+        let settings = Vec::from_iter(resolved.shown());
+        count_listed(&mut resolved.config, &settings);
+        (count(&resolved.config), settings)
+    };
+    assert_eq!(["auto", "all", "half", "3"].map(|it| with(it, "8-13".into()).0), [6, 6, 3, 3]);
+    let allowed = || {
+        let set = sched_getaffinity(Pid::from_raw(0)).expect("Linux tells it");
+        Vec::from_iter((0..CpuSet::count()).filter(|core| set.is_set(*core) == Ok(true)))
+    };
+    let last = *allowed().last().expect("this thread runs");
+    let confined = std::thread::spawn(move || {
+        confine(&with("auto", last.to_string()).1).expect("it is allowed");
+        (allowed(), confine(&with("auto", (last + 1).to_string()).1))
+    });
+    let (cores, refused) = confined.join().expect("it does not panic");
+    assert!(cores == [last] && refused.is_err_and(|why| why.contains("lacks")));
 }

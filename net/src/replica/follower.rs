@@ -142,6 +142,13 @@ impl<E: NetEnv> Upstream<E> {
         }
     }
 
+    fn is_unused(&self) -> bool {
+        let fetcher = self.fetcher.borrow();
+        fetcher.is_empty()
+            && fetcher.in_flight() == 0
+            && self.shard.index >= self.shard.routes.width()
+    }
+
     fn is_stopping(&self) -> bool {
         self.shard.phase.stopping.value() > 0
     }
@@ -236,6 +243,10 @@ impl<E: NetEnv> Upstream<E> {
                 let (session, seq, at) = (ask.session, ask.seq, env.now());
                 self.sent.borrow_mut().push_back(Sent { number, session, seq, at });
                 sending.post(encode_ask(&ask, me, epoch, number)).await?;
+            }
+            // Its partitions have moved to other shards, and this one may be parked.
+            if !self.shard.routes.is_fixed() && self.is_unused() {
+                return Ok(());
             }
             let woken = async {
                 let _ = self.wake.reach(seen + 1).await;
@@ -339,6 +350,9 @@ impl<E: NetEnv> Upstream<E> {
         };
         if partition.log().end() < delivery.answer.aged {
             self.shard.partitions().producers.request();
+        }
+        if let Outcome::Records(Some(bytes)) = delivery.answer.outcome {
+            self.shard.partitions().work.on_step(id, bytes.len());
         }
         let accepted = partition.accept(delivery).await;
         let now = self.shard.env().now();

@@ -32,6 +32,7 @@ use super::reads::{Batches, Limits, ReadOne, read_all};
 use super::{VERSION, decode_ask, encode_part};
 use crate::broker::read::Pieces;
 use crate::broker::ready_set::{RESCAN_EVERY, Ready, ReadySet, Urgency, Watcher};
+use crate::broker::routes::Use;
 use crate::broker::shard::{Shard, handover};
 use crate::env::NetEnv;
 use crate::wire::fetch::{FetchRequest, FetchResponse, ResponseTopic};
@@ -103,6 +104,11 @@ impl<E: NetEnv> Session<E> {
                 contact: OnceCell::new(),
             })
         })
+    }
+
+    /// Visits the partitions of the stream.
+    pub(crate) fn for_each(&self, visit: impl FnMut(TopicPartition)) {
+        self.stream.borrow().ids().for_each(visit);
     }
 
     /// Whether a request belongs to this stream.
@@ -191,6 +197,7 @@ async fn promise<E: NetEnv>(
     seq: u64,
     fetches: Vec<ReplicaFetch>,
 ) {
+    let lease = shard.routes.lease(Use::Read, fetches.iter().map(|it| it.part.id)).await;
     let (mut own, mut shares) = (fetches, BTreeMap::<usize, Vec<ReplicaFetch>>::new());
     for fetch in own.extract_if(.., |it| !shard.owns(it.part.id)) {
         shares.entry(shard.owner(fetch.part.id)).or_default().push(fetch);
@@ -199,7 +206,12 @@ async fn promise<E: NetEnv>(
         .into_iter()
         .map(|(owner, fetches)| {
             let parts: Vec<FetchPart> = fetches.iter().map(|fetch| fetch.part).collect();
-            (parts, shard.call_now(owner, move |shard| validate(shard, &fetches)))
+            let lease = lease.clone();
+            let validate = move |shard: &Shard<E>| {
+                let _lease = lease;
+                validate(shard, &fetches)
+            };
+            (parts, shard.call_now(owner, validate))
         })
         .collect();
     for (fetch, verdict) in own.iter().zip(validate(shard, &own)) {

@@ -17,6 +17,7 @@ use replication::{Isolation, Partition};
 use crate::broker::admission::grants::{Demand, Grant, Grants};
 use crate::broker::read::Pieces;
 use crate::broker::ready_set::{Events, Ready, ReadySet, Watcher, Watches};
+use crate::broker::routes::{Lease, Use};
 use crate::broker::shard::Shard;
 use crate::broker::throttle;
 use crate::env::NetEnv;
@@ -57,11 +58,13 @@ pub(super) async fn read_all<E: NetEnv>(
     limits: Limits,
     reads: Vec<Read>,
 ) -> Vec<Found> {
+    let lease = shard.routes.lease(Use::Read, reads.iter().map(|read| read.id)).await;
     let mut found = match reads.iter().all(|read| shard.owns(read.id)) {
         true => read_cached(shard, ready_set.watcher_on(shard.index), limits, reads).await,
-        false => Box::pin(read_caches(shard, ready_set, limits, reads)).await,
+        false => Box::pin(read_caches(shard, ready_set, limits, reads, &lease)).await,
     };
     if found.iter().any(|(_, one)| one.is_none()) {
+        drop(lease);
         Box::pin(read_granted(shard, ready_set, limits, &mut found)).await;
     }
     found
@@ -73,17 +76,19 @@ async fn read_caches<E: NetEnv>(
     ready_set: &ReadySet<E>,
     limits: Limits,
     reads: Vec<Read>,
+    lease: &Lease,
 ) -> Vec<Found> {
     let mut shares = BTreeMap::<usize, Vec<Read>>::new();
     reads.iter().for_each(|read| shares.entry(shard.owner(read.id)).or_default().push(*read));
     let limits = Limits { bytes_max: limits.bytes_max / shares.len(), ..limits };
     let own = shares.remove(&shard.index).unwrap_or_default();
     let calls = Vec::from_iter(shares.into_iter().map(|(owner, share)| {
-        let watcher = ready_set.watcher_on(owner).clone();
-        (
-            owner,
-            shard.call(owner, async move |shard| read_cached(shard, &watcher, limits, share).await),
-        )
+        let (watcher, lease) = (ready_set.watcher_on(owner).clone(), lease.clone());
+        let read = async move |shard: &Shard<E>| {
+            let _lease = lease;
+            read_cached(shard, &watcher, limits, share).await
+        };
+        (owner, shard.call(owner, read))
     }));
     let own = read_cached(shard, ready_set.watcher_on(shard.index), limits, own).await;
     let mut answers = BTreeMap::from([(shard.index, own.into_iter())]);
@@ -147,11 +152,15 @@ async fn read_granted<E: NetEnv>(
     };
     let mut grants = Grants::new(limits.bytes_max);
     while let granted @ [_, ..] = grants.next(found.len(), |at| demand(&found[at])) {
+        let ids = granted.iter().map(|grant| found[grant.at].0.id);
+        // This waits for a move, so that the watchers are those of the shards that read.
+        drop(shard.routes.lease(Use::Read, ids).await);
         let item = |&Grant { at, bytes, .. }: &Grant| {
             let watcher = ready_set.watcher_on(shard.owner(found[at].0.id)).clone();
             (found[at].0, Limits { bytes_max: bytes.max(1), ..limits }, watcher)
         };
-        let results = shard.scatter(granted.iter().map(item).collect(), |it| it.0.id, read).await;
+        let items = granted.iter().map(item).collect();
+        let results = shard.scatter_for(Use::Read, items, |it| it.0.id, read).await;
         granted.iter().zip(results).for_each(|(grant, one)| found[grant.at].1 = Some(one));
     }
 }
@@ -206,6 +215,7 @@ fn end<E: NetEnv>(
         Batches { pieces, next, head: partition.head(), has_more: next < partition.log().end() };
     if !batches.pieces.is_empty() {
         throttle::spend(shard, partition, id, replica, batches.bytes());
+        shard.partitions().work.on_step(id, batches.bytes());
     }
     let after = |watch: Watch| {
         let next = watch.value() + 1;

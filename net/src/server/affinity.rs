@@ -3,7 +3,12 @@
 //!
 //! A connection moves between two requests, when all earlier ones are answered, so order is kept.
 //! The bytes that have arrived move with it. A follower moves before its first request, because its
-//! stream cannot move.
+//! stream cannot move. If its partitions do, the stream is closed, and the follower begins another.
+//!
+//! A parked shard passes each connection on at its next request. When the width changes, connections without such a
+//! shard are dealt anew, and a hot shard may send some away.
+
+use std::cell::Cell;
 
 use engine::env::Queue;
 use engine::ids::{PartitionIndex, TopicPartition};
@@ -13,6 +18,7 @@ use super::{Arrival, Connection, serve};
 use crate::broker::shard::Shard;
 use crate::broker::topic_of;
 use crate::env::{NetEnv, Stream};
+use crate::scaling::sample::Meter;
 use crate::wire::fetch::FetchRequest;
 use crate::wire::produce::ProduceRequest;
 use crate::wire::share_fetch::ShareFetchRequest;
@@ -25,6 +31,17 @@ const REST_REQUESTS: u32 = 1_000;
 /// Largest request that a connection takes along, in bytes.
 const CARRIED_BYTES_MAX: usize = 2 << 20;
 
+/// Why a connection has come from another shard.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reason {
+    /// That shard is parked, and this one was next.
+    Parked,
+    /// Its sample has chosen this one.
+    Sample,
+    /// That shard is hot.
+    Shed,
+}
+
 /// Counts the partitions that a connection uses, by owning shard.
 #[derive(Default)]
 pub(super) struct Affinity {
@@ -33,21 +50,83 @@ pub(super) struct Affinity {
     sampled: u32,
     /// Partitions of the sample, by shard.
     counts: Vec<usize>,
+    /// The sample has a Fetch.
+    reads: bool,
+    /// The version of the routes at the start of the sample.
+    routed: u64,
+    /// The width for which it was last dealt.
+    width: usize,
+    /// It reads, or has no shard that owns most of its partitions. So it costs little more on any other.
+    is_movable: bool,
+    /// It does not return to its partitions while several shards are active.
+    is_shed: bool,
+    /// For the shard's [`Meter`].
+    metered: u64,
+}
+
+/// The next shard for a connection that may go to any.
+#[derive(Default)]
+struct Dealer(Cell<usize>);
+
+/// The shard that has more than two thirds of the counts.
+fn majority(counts: &[usize]) -> Option<usize> {
+    let all: usize = counts.iter().sum();
+    counts.iter().position(|count| 3 * count > 2 * all)
 }
 
 impl Affinity {
-    /// The state of a connection that has just moved.
-    pub fn settled() -> Affinity {
-        Affinity { rest: REST_REQUESTS, ..Affinity::default() }
+    /// The state of a connection that is new to a shard.
+    pub fn new<E: NetEnv>(shard: &Shard<E>, reason: Option<Reason>) -> Affinity {
+        Affinity {
+            rest: if reason == Some(Reason::Sample) { REST_REQUESTS } else { 0 },
+            routed: shard.routes.version(),
+            width: shard.routes.width(),
+            is_shed: reason == Some(Reason::Shed),
+            ..Affinity::default()
+        }
     }
 
-    /// Samples the next request. At the end of a sample, returns the shard that owns more than two
-    /// thirds of the partitions.
-    fn on_request<E: NetEnv>(&mut self, shard: &Shard<E>, frame: &[u8]) -> Option<usize> {
+    /// The shard that should serve the connection, from this request on.
+    fn on_request<E: NetEnv>(&mut self, shard: &Shard<E>, frame: &[u8]) -> Option<(usize, Reason)> {
+        let (width, version) = (shard.routes.width(), shard.routes.version());
+        if std::mem::replace(&mut self.routed, version) != version {
+            (self.rest, self.sampled) = (0, 0);
+            self.counts.clear();
+        }
+        if shard.index >= width {
+            self.count(shard, frame);
+            let owner = majority(&std::mem::take(&mut self.counts)).filter(|owner| *owner < width);
+            return Some((owner.unwrap_or(shard.index % width), Reason::Parked));
+        }
+        if self.is_movable
+            && !shard.routes.is_fixed()
+            && let Some(to) = shard.state::<Meter>().on_request(&mut self.metered)
+        {
+            return Some((to, Reason::Shed));
+        }
         if self.rest > 0 {
             self.rest -= 1;
             return None;
         }
+        self.count(shard, frame);
+        if self.sampled < SAMPLE_REQUESTS {
+            return None;
+        }
+        (self.rest, self.sampled) = (REST_REQUESTS, 0);
+        let owner = majority(&std::mem::take(&mut self.counts)).filter(|owner| *owner < width);
+        self.is_movable = std::mem::take(&mut self.reads) || owner.is_none();
+        self.is_shed &= width > 1;
+        let is_dealt = std::mem::replace(&mut self.width, width) < width;
+        let deal = || {
+            let Dealer(next) = shard.state();
+            (shard.index + next.replace(next.get() + 1)) % width
+        };
+        let to = owner.or_else(|| is_dealt.then(deal)).filter(|_| !self.is_shed);
+        to.map(|to| (to, Reason::Sample))
+    }
+
+    /// Adds a request to the sample.
+    fn count<E: NetEnv>(&mut self, shard: &Shard<E>, frame: &[u8]) -> Option<()> {
         self.counts.resize(shard.count, 0);
         let image = shard.image();
         let mut count = |name: &str, id, index| {
@@ -77,6 +156,7 @@ impl Affinity {
                         .iter()
                         .for_each(|of| count(topic.topic, topic.topic_id, of.partition));
                 }
+                self.reads = true;
                 if request.stream_seq < 0 { 1 } else { SAMPLE_REQUESTS }
             }
             ShareFetchRequest::KEY => {
@@ -91,23 +171,36 @@ impl Affinity {
             }
             _ => 0,
         };
-        if self.sampled < SAMPLE_REQUESTS {
-            return None;
-        }
-        let counts = std::mem::replace(self, Affinity::settled()).counts;
-        let all: usize = counts.iter().sum();
-        counts.iter().position(|count| 3 * count > 2 * all)
+        Some(())
     }
 }
 
 impl<E: NetEnv> Connection<E> {
     /// The shard that should serve this request and the following ones, if that is another one.
-    pub(super) fn better_shard(&self, affinity: &mut Affinity, frame: &[u8]) -> Option<usize> {
+    pub(super) fn better_shard(
+        &self,
+        affinity: &mut Affinity,
+        frame: &[u8],
+    ) -> Option<(usize, Reason)> {
         let shard = &self.shard;
         if shard.count == 1 || self.follower.borrow().is_some() || frame.len() > CARRIED_BYTES_MAX {
             return None;
         }
-        affinity.on_request(shard, frame).filter(|&to| to != shard.index)
+        affinity.on_request(shard, frame).filter(|(to, _)| *to != shard.index)
+    }
+
+    /// Whether it has a follower's stream that another shard should serve, since partitions have moved.
+    pub(super) fn is_stream_misplaced(&self, affinity: &mut Affinity) -> bool {
+        let (shard, version) = (&self.shard, self.shard.routes.version());
+        let follower = self.follower.borrow();
+        let Some(stream) = follower.as_ref().filter(|_| affinity.routed != version) else {
+            return false;
+        };
+        affinity.routed = version;
+        let mut counts = vec![0; shard.count];
+        stream.for_each(|id| counts[shard.owner(id)] += 1);
+        let owner = majority(&counts).filter(|owner| *owner < shard.routes.width());
+        shard.index >= shard.routes.width() || owner.is_some_and(|owner| owner != shard.index)
     }
 
     /// Waits until all started requests are answered, and duplicates the socket for shard `to`. `None`: the
@@ -129,7 +222,7 @@ impl<E: NetEnv> Connection<E> {
     /// Hands the connection to shard `to`, with the bytes that are read and `unhandled`.
     pub(super) fn move_to(
         &self,
-        to: usize,
+        (to, reason): (usize, Reason),
         detached: <E::Stream as Stream>::Detached,
         authentication: Authentication,
         unhandled: Vec<u8>,
@@ -137,7 +230,7 @@ impl<E: NetEnv> Connection<E> {
         self.has_moved.set(true);
         self.shard.connections().leave(self);
         let (counted, tls) = (self.counted.take(), self.channel.set_tls(None));
-        let arrival = Arrival { authentication, counted, tls, unhandled: Some(unhandled) };
+        let arrival = Arrival { authentication, counted, tls, moved: Some((reason, unhandled)) };
         self.shard.call_now(to, move |shard| take_over(shard, detached, arrival));
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use engine::env::Region;
 use engine::time::Instant;
+use engine::wait::Watch;
 use futures_lite::future;
 
 use super::Connection;
@@ -44,6 +45,8 @@ pub(crate) struct Connections<E: NetEnv> {
     complaints: Cell<u64>,
     /// The queues of TLS handshakes: for clients, and for other brokers.
     handshakes: [Handshakes; 2],
+    /// Rises with each connection that comes.
+    entered: Watch,
 }
 
 impl<E: NetEnv> Default for Connections<E> {
@@ -53,6 +56,7 @@ impl<E: NetEnv> Default for Connections<E> {
             next: Cell::new(0),
             complaints: Cell::new(0),
             handshakes: Default::default(),
+            entered: Watch::new(0),
         }
     }
 }
@@ -68,6 +72,7 @@ impl<E: NetEnv> Connections<E> {
     /// Adds a connection.
     pub(super) fn enter(&self, connection: &Rc<Connection<E>>) {
         self.open.borrow_mut().insert(connection.number, Rc::downgrade(connection));
+        self.entered.raise(self.entered.value() + 1);
     }
 
     pub(super) fn leave(&self, connection: &Connection<E>) {
@@ -234,6 +239,10 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
         if untold > 0 {
             tracing::warn!(untold, "more connections were closed because of client errors");
         }
+        if shard.is_parked() && all.is_empty() && connections.open.borrow().is_empty() {
+            let entered = connections.entered.reach(connections.entered.value() + 1);
+            future::or(shard.unparked(), async { _ = entered.await }).await;
+        }
     }
 }
 
@@ -243,7 +252,7 @@ fn leave_descriptors<E: NetEnv>(shard: &Shard<E>) {
     let (all, held) = (options.sizing.descriptors(), options.pools.clients.held());
     let left =
         match held > options.sizing.connections_max + reserve_of(options.sizing.connections_max) {
-            true => (all - all / 8).saturating_sub(held) / shard.count / dirs,
+            true => (all - all / 8).saturating_sub(held) / shard.routes.width() / dirs,
             false => usize::MAX,
         };
     (0..dirs).for_each(|at| shard.stores.shared(at).limit_written_files(left));

@@ -197,11 +197,7 @@ pub(crate) async fn append<E: NetEnv>(
             None => ErrorCode::RequestTimedOut,
         }
     };
-    if shard.owns(id) {
-        here(shard).await
-    } else {
-        shard.call(shard.owner(id), here).answer().await
-    }
+    shard.on_owner(id, here).await
 }
 
 async fn append_here<E: NetEnv>(

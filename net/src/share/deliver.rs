@@ -9,7 +9,7 @@ use std::time::Duration;
 use coordinator::group::share::window::{
     Acknowledgements, Acquired, Demand, Refusal, Rules, Window,
 };
-use engine::env::Piece;
+use engine::env::{Piece, Queue};
 use engine::ids::{Offset, TopicPartition};
 use engine::time::Instant;
 use engine::wait;
@@ -19,8 +19,11 @@ use futures_lite::future::{self, BoxedLocal};
 use super::partition::{self, SharePartition, isolation};
 use super::{Failure, batches};
 use crate::broker::admission::share_session::MemberKey;
+use crate::broker::calls::Awaited;
+use crate::broker::concurrency::together;
 use crate::broker::deadline::in_time;
 use crate::broker::read::Reader;
+use crate::broker::routes::Use;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::transport::budget::Held;
@@ -78,15 +81,13 @@ pub(crate) async fn fetch<E: NetEnv>(
     until: Instant,
     may_go_on: impl Fn() -> bool,
 ) -> Fetched {
-    let mut by_shard: Vec<(usize, Vec<Wanted>)> = Vec::new();
-    for wanted in partitions {
-        let owner = shard.owner(wanted.id);
-        match by_shard.iter_mut().find(|(known, _)| *known == owner) {
-            Some((_, all)) => all.push(wanted),
-            None => by_shard.push((owner, vec![wanted])),
-        }
-    }
+    let (mut by_shard, mut routed) = (by_owner(shard, partitions), shard.routes.version());
     loop {
+        let ids = by_shard.iter().flat_map(|(_, all)| all).map(|it| it.id);
+        let lease = shard.routes.lease(Use::Write, ids).await;
+        if std::mem::replace(&mut routed, shard.routes.version()) != routed {
+            by_shard = by_owner(shard, by_shard.into_iter().flat_map(|(_, all)| all));
+        }
         let is_last = shard.env().now() >= until || shard.phase.stopping.value() > 0;
         wish.bytes_min = if is_last { 0 } else { wish.bytes_min };
         let mut fetched = Vec::new();
@@ -98,9 +99,11 @@ pub(crate) async fn fetch<E: NetEnv>(
             (wish, some) = if *owner == shard.index {
                 acquire_here(shard, wish, partitions).await
             } else {
-                let partitions = partitions.clone();
-                let there =
-                    async move |shard: &Shard<E>| acquire_here(shard, wish, &partitions).await;
+                let (partitions, lease) = (partitions.clone(), lease.clone());
+                let there = async move |shard: &Shard<E>| {
+                    let _lease = lease;
+                    acquire_here(shard, wish, &partitions).await
+                };
                 shard.park(*owner, there).answer().await
             };
             fetched.extend(some);
@@ -109,11 +112,28 @@ pub(crate) async fn fetch<E: NetEnv>(
         if is_last || !fetched.is_empty() || by_shard.is_empty() || wish.records == 0 {
             return fetched;
         }
+        // A window that moves ends the wait.
+        drop(lease);
         in_time(shard, Some(until), wait_anywhere(shard, &wish, &by_shard)).await;
         if !may_go_on() {
             return fetched;
         }
     }
+}
+
+fn by_owner<E: NetEnv>(
+    shard: &Shard<E>,
+    partitions: impl IntoIterator<Item = Wanted>,
+) -> Vec<(usize, Vec<Wanted>)> {
+    let mut by_shard: Vec<(usize, Vec<Wanted>)> = Vec::new();
+    for wanted in partitions {
+        let owner = shard.owner(wanted.id);
+        match by_shard.iter_mut().find(|(known, _)| *known == owner) {
+            Some((_, all)) => all.push(wanted),
+            None => by_shard.push((owner, vec![wanted])),
+        }
+    }
+    by_shard
 }
 
 /// Acquires from partitions of this shard. Returns the rest of the wish, too.
@@ -343,6 +363,23 @@ pub(crate) fn release_all<E: NetEnv>(shard: &Shard<E>, member: &MemberKey) {
             share.change(shard, |window| window.release_all(&member, &rules));
         }
     };
-    release(shard);
-    shard.call_others(release);
+    let everywhere = move |shard: &Shard<E>| {
+        release(shard);
+        shard.call_others(release.clone())
+    };
+    let (stillness, calls) = (shard.routes.stillness(), everywhere(shard));
+    if shard.routes.is_fixed() {
+        return;
+    }
+    let shard = shard.clone();
+    shard.env().clone().spawn(Queue::Request, async move {
+        let answered = async |calls: Vec<Awaited<E, ()>>| {
+            together(calls.into_iter().map(Awaited::answer).collect()).await
+        };
+        answered(calls).await;
+        // A window may have been between two shards.
+        if stillness.is_none() || stillness != shard.routes.stillness() {
+            shard.routes.while_still(async || answered(everywhere(&shard)).await).await;
+        }
+    });
 }

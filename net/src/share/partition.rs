@@ -26,6 +26,8 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 
+pub(crate) mod transfer;
+
 /// The longest sleep of a share partition's task.
 const TICK_MAX: Duration = Duration::from_secs(5);
 /// An opening that takes longer is given up. The next fetch begins another.
@@ -153,6 +155,19 @@ pub(super) async fn find_or_open<E: NetEnv>(
         }
         share.end();
     }
+    let share = begin(shard, group, partition);
+    SaveQueue::push(shard, &share);
+    shard.env().spawn(Queue::Request, keep_time(shard.clone(), share.clone()));
+    Ok(share)
+}
+
+/// Adds a share partition without a window, in place of one that has ended.
+fn begin<E: NetEnv>(
+    shard: &Shard<E>,
+    group: &Arc<str>,
+    partition: Partition<E>,
+) -> Rc<SharePartition<E>> {
+    let (id, now) = (partition.log().identity(), shard.env().now());
     let mut all = shard.state::<SharePartitions<E>>().0.borrow_mut();
     let new = || (Rc::new(Group::new(shard, group.clone())), BTreeMap::new());
     let (group, partitions) = all.entry(group.clone()).or_insert_with(new);
@@ -175,10 +190,7 @@ pub(super) async fn find_or_open<E: NetEnv>(
         letter_error: RefCell::new(None),
     });
     partitions.insert(id, share.clone());
-    drop(all);
-    SaveQueue::push(shard, &share);
-    shard.env().spawn(Queue::Request, keep_time(shard.clone(), share.clone()));
-    Ok(share)
+    share
 }
 
 impl<E: NetEnv> SharePartition<E> {

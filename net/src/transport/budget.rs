@@ -123,6 +123,12 @@ impl Budget {
         self.pool.capacity()
     }
 
+    /// Changes the limit. Bytes beyond it stay held.
+    pub(crate) fn resize(&self, bytes_max: usize) {
+        self.pool.set_capacity(bytes_max);
+        self.look_again();
+    }
+
     /// Bytes that are held.
     pub fn held(&self) -> usize {
         self.pool.held()

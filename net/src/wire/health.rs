@@ -62,6 +62,8 @@ message! {
         damaged_max: i32 = 1_000,
         /// Whether the broker also asks the dedicated controllers for their releases.
         asks_controllers: bool,
+        /// A topic for which the broker names the shard of each partition.
+        placed_topic: TopicId [0.., tag 0],
     }
 
     /// The troubles of one broker. Its counts begin at its start.
@@ -100,6 +102,14 @@ message! {
         commit: Cow<'a, str>,
         /// The dedicated controllers that have answered it.
         controllers: Array<'a, ReleaseOfNode<'a>>,
+        /// How many of its shards are active; -1 before 0.3.
+        active_shards: i32 [0.., tag 0] = -1,
+        /// The thousandths of a core that each of those keeps busy. Empty if the placement is fixed.
+        shard_loads: Array<'a, i32> [0.., tag 1],
+        /// The partitions that have moved between its shards.
+        shard_moves: i64 [0.., tag 2],
+        /// The shard of each partition of the `placed_topic`, by its index; -1 without a replica here.
+        owners: Array<'a, i32> [0.., tag 3],
     }
 
     /// The release of another node.

@@ -161,7 +161,7 @@ fn unexplained_todos(source: &Source) -> Vec<usize> {
 }
 
 /// The rooms of `net`; each imports only those before it.
-const ROOMS: [&str; 17] = [
+const ROOMS: [&str; 18] = [
     "wire",
     "env",
     "config",
@@ -175,6 +175,7 @@ const ROOMS: [&str; 17] = [
     "mirror",
     "hosted",
     "share",
+    "scaling",
     "api",
     "server",
     "cluster",

@@ -9,6 +9,7 @@ use super::view::Slots;
 use crate::broker::admission::grants::{Grant, Grants};
 use crate::broker::read::{self, OVERSIZED_WAIT_MAX, ReadSpec, Reader, SlotRead};
 use crate::broker::ready_set::{Ready, ReadySet, Watcher};
+use crate::broker::routes::Use;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::transport::budget::{Held, SMALL_BYTES};
@@ -28,6 +29,7 @@ pub(super) type Relayed = (Vec<Ready>, Option<Round>);
 impl Round {
     /// Reads from the caches, with one call to each other shard that owns a partition.
     pub async fn read_cached<E: NetEnv>(&mut self, shard: &Shard<E>, ready_set: &ReadySet<E>) {
+        let lease = shard.routes.lease(Use::Read, self.reads.iter().map(|it| it.spec.id)).await;
         let mut shares: BTreeMap<usize, Vec<SlotRead>> = BTreeMap::new();
         if shard.count > 1 {
             for read in self.reads.extract_if(.., |it| !shard.owns(it.spec.id)) {
@@ -38,8 +40,9 @@ impl Round {
         let bytes_max = self.room / (shares.len() + usize::from(!self.reads.is_empty())).max(1);
         let mut calls = Vec::new();
         for (owner, mut share) in shares {
-            let watcher = ready_set.watcher_on(owner).clone();
+            let (watcher, lease) = (ready_set.watcher_on(owner).clone(), lease.clone());
             calls.push(shard.call(owner, async move |shard| {
+                let _lease = lease;
                 watcher.read_cached(shard, &mut share, bytes_max).await;
                 share
             }));
@@ -81,7 +84,8 @@ impl Round {
             let item = |&Grant { at, bytes, is_first }: &Grant| {
                 (self.reads[at].spec, bytes, is_first.then_some(until), reader.clone())
             };
-            let parts = shard.scatter(granted.iter().map(item).collect(), |it| it.0.id, read).await;
+            let items = granted.iter().map(item).collect();
+            let parts = shard.scatter_for(Use::Read, items, |it| it.0.id, read).await;
             granted.iter().zip(parts).for_each(|(grant, part)| self.reads[grant.at].part = part);
         }
     }
@@ -101,8 +105,8 @@ impl Round {
     }
 }
 
-/// The read for another shard to run when its partitions end the wait. Without `slots`, or while memory is short,
-/// that shard only names them.
+/// The read for another shard to run when its partitions end the wait. Without `slots`, while memory is short,
+/// or if one is moving, that shard only names them.
 pub(super) fn relayed<E: NetEnv>(
     slots: Option<Arc<Slots>>,
     reader: Reader,
@@ -115,6 +119,10 @@ pub(super) fn relayed<E: NetEnv>(
         drop(slots);
         reads.sort_unstable_by_key(|read| read.rank);
         reads.dedup_by_key(|read| read.slot);
+        let ids = reads.iter().map(|read| read.spec.id);
+        let Some(_lease) = shard.routes.try_lease((Use::Read, shard.index), ids) else {
+            return (ready, None);
+        };
         let room = room.min(bytes_max);
         let mut held = reader.account.hold(room);
         watcher.read_cached(shard, &mut reads, room).await;

@@ -145,6 +145,11 @@ impl Sessions {
         }
     }
 
+    /// Changes its limits. Sessions beyond them stay until they are evicted.
+    pub(crate) fn resize(&mut self, sessions_max: usize, bytes_max: usize) {
+        (self.sessions_max, self.bytes_max) = (sessions_max, bytes_max);
+    }
+
     /// The same table with less memory.
     pub(crate) fn within(self, bytes_max: usize) -> Sessions {
         Sessions { bytes_max, ..self }

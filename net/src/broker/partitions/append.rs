@@ -31,6 +31,7 @@ pub use crate::broker::forwarded::serve;
 use crate::broker::partitions::{Partitions, Unavailable};
 use crate::broker::producers;
 use crate::broker::queues::Work;
+use crate::broker::routes::Lease;
 use crate::broker::usage::Meter;
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};
@@ -138,6 +139,8 @@ pub struct ProduceCall {
     pub timeout: Option<Duration>,
     /// The batches, in request order.
     pub parts: Parts,
+    /// Keeps their partitions on this shard until they are appended.
+    pub(crate) _lease: Lease,
 }
 
 /// The batches of a request for one shard.
@@ -407,6 +410,7 @@ fn in_turn<E: NetEnv>(
         return None;
     }
     *inflatable -= inflated;
+    partitions.work.on_inflated(part.id, inflated);
     let mut anew = Vec::new();
     let stored = checked.and_then(|checked| match how {
         Some(how) => checked.recompressed(how, &rules, &mut anew),
@@ -446,12 +450,13 @@ async fn append_after<E: NetEnv>(
             if scan == Aside::Look { Aside::LOOK_BYTES_MAX.min(*inflatable) } else { *inflatable };
         let (sent, mut left) = (sent(), most);
         let look = move || (OwnedBatch::check(sent, &rules, &mut left), most - left);
-        match aside(&partitions.cx, scan, look).await {
+        match aside(partitions, scan, look).await {
             (Err(BatchError::Bomb { .. }), _) if most < *inflatable => scan = Aside::Long,
             looked => break looked,
         }
     };
     *inflatable -= inflated;
+    partitions.work.on_inflated(part.id, inflated);
     let mut kept = kept?;
     let mut _copy = None;
     if let Some(how) = how {
@@ -461,7 +466,7 @@ async fn append_after<E: NetEnv>(
         // The copy may be much longer than the request, and no budget counts it. So few copies wait.
         wait_for_followers(partitions.cx.env(), &partition, until).await;
         _copy = Some(partitions.cx.queues.enter(call.tenant, Work::Copy(kind)).await);
-        kept = aside(&partitions.cx, kind, move || kept.recompress(how, &rules)).await?;
+        kept = aside(partitions, kind, move || kept.recompress(how, &rules)).await?;
     }
     wait_for_room(&partitions.cx, call.tenant, &partition, until).await;
     append(partitions, &partition, &kept.batch(), call, part.guard)
@@ -521,11 +526,17 @@ async fn wait_for_followers<E: NetEnv>(env: &E, partition: &Partition<E>, until:
 
 /// Runs work on another thread, in the turn of the calling task's tenant.
 async fn aside<E: NetEnv, T: Send + 'static>(
-    cx: &ShardContext<E>,
+    partitions: &Partitions<E>,
     kind: Aside,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    cx.stores.shared(0).aside(cx.env(), kind, work).await
+    let timed = || {
+        let begun = E::processor_time();
+        (work(), E::processor_time() - begun)
+    };
+    let (done, took) = partitions.cx.stores.shared(0).aside(partitions.cx.env(), kind, timed).await;
+    partitions.work.aside.update(|before| before + took);
+    done
 }
 
 /// A part of a request, on whichever thread.
@@ -557,6 +568,7 @@ fn append<E: NetEnv>(
     };
     let ticket =
         ticket.map_err(|refused| on_refused(partitions, partition, call.tenant, refused))?;
+    partitions.work.on_step(partition.log().identity(), batch.bytes().len());
     if !ticket.appended.duplicate {
         let mut topics = partitions.traffic.borrow_mut();
         let traffic = topics.entry(partition.log().identity().topic).or_default();

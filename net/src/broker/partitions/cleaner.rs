@@ -159,6 +159,7 @@ async fn compact<E: NetEnv>(
     // Counted across passes: the pause between two is too short for another shard to notice.
     let mut held_for = Duration::ZERO;
     loop {
+        partitions.cx.unparked().await;
         back_off(&partitions, more).await;
         more = false;
         let concurrency = concurrency(&partitions.cx, lane);
@@ -178,12 +179,13 @@ async fn compact<E: NetEnv>(
         paused.retain(|_, until| partitions.cx.env().now() < *until);
         // Kept from log to log: otherwise each look at a log would wait for a round of another shard.
         let mut held: Option<Turn> = None;
-        let (mut all, mut has_worked) = (partitions.all(), false);
-        all.retain(|(_, partition)| partition.log().config().compacts);
+        // Only their ids: a handle would keep a partition on this shard.
+        let (mut all, mut has_worked) = (Vec::new(), false);
+        partitions.for_each(|id, it| all.extend(it.log().config().compacts.then_some(id)));
         logs.retain(|&id, _| partitions.opened(id).is_some());
         topics.retain(|&id, _| partitions.cx.image().topic_by_id(id).is_some());
-        all.sort_by_cached_key(|(id, _)| (topics.get(&id.topic).copied(), logs.get(id).copied()));
-        for (id, partition) in all {
+        all.sort_by_cached_key(|id| (topics.get(&id.topic).copied(), logs.get(id).copied()));
+        for id in all {
             if partitions.cx.phase.stopping.value() > 0 {
                 return;
             }
@@ -209,6 +211,8 @@ async fn compact<E: NetEnv>(
                 }
                 partitions.cx.env().sleep_until(partitions.cx.env().now().after(TURN_PAUSE)).await;
             }
+            let partition = partitions.opened(id).filter(|_| !partitions.is_expected_elsewhere(id));
+            let Some(partition) = partition else { continue };
             let begun = partitions.cx.env().now();
             let done = partition.compact(&mut cleaner).await;
             if !matches!(done, Ok(None)) {
@@ -240,6 +244,7 @@ async fn compact<E: NetEnv>(
                     paused.insert(id, now.after(least.max(now.since(begun) * factor)));
                 }
             }
+            drop(partition);
             held_for += partitions.cx.env().now().since(begun);
             if held_for > TURN_MAX {
                 (held, held_for) = (None, Duration::ZERO);

@@ -47,6 +47,7 @@ async fn look_after<E: NetEnv>(
     let chores = Rc::new(Chores { chore, busy: RefCell::default() });
     let mut seen = early.value();
     loop {
+        partitions.cx.unparked().await;
         let next = partitions.cx.env().now().after(every);
         let stopping = async {
             let _ = partitions.cx.phase.stopping.reach(1).await;
@@ -114,6 +115,7 @@ pub async fn store_extents<E: NetEnv>(partitions: Rc<Partitions<E>>) {
     };
     let mut all_at = env.now();
     while !stops_within(pause).await {
+        partitions.cx.unparked().await;
         let changed = partitions.cx.stores.working().flat_map(|(_, it)| it.shared().take_changed());
         let mut ids = BTreeSet::from_iter(changed.map(|log| log.identity()));
         if env.now() >= all_at {
@@ -123,9 +125,9 @@ pub async fn store_extents<E: NetEnv>(partitions: Rc<Partitions<E>>) {
         }
         for id in ids {
             let Some(partition) = partitions.opened(id) else { continue };
-            if partitions.cx.stores.store_extent(env, partition.log()).await
-                && stops_within(pause / WRITES_PER_PAUSE).await
-            {
+            let has_written = partitions.cx.stores.store_extent(env, partition.log()).await;
+            drop(partition);
+            if has_written && stops_within(pause / WRITES_PER_PAUSE).await {
                 return;
             }
             env.turn().await;

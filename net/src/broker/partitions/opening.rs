@@ -22,9 +22,10 @@ const OPEN_AGAIN: Duration = Duration::from_secs(1);
 /// once. New topics follow as the image changes.
 pub async fn open_own<E: NetEnv>(partitions: Rc<Partitions<E>>) {
     let unopened = &partitions.unopened;
-    let returned = unopened.borrow().returned.clone();
+    let (returned, arrived) =
+        (unopened.borrow().returned.clone(), unopened.borrow().arrived.clone());
     loop {
-        let seen = partitions.cx.metadata.image_offset.value();
+        let (seen, arrivals) = (partitions.cx.metadata.image_offset.value(), arrived.value());
         let (count, opening) = (unopened.borrow_mut().begin_pass(), partitions.clone());
         // Partitions that come meanwhile join the pass, but do not make it longer.
         let next = move |_| Some(open_one(opening.clone(), opening.unopened.borrow_mut().next()?));
@@ -35,6 +36,7 @@ pub async fn open_own<E: NetEnv>(partitions: Rc<Partitions<E>>) {
             partitions.cx.stores.on_all_opened();
         }
         let changed = partitions.cx.metadata.image_offset.reach(seen + 1);
+        let changed = future::or(changed, arrived.reach(arrivals + 1));
         let stopping = partitions.cx.phase.stopping.reach(1);
         let pause = OPEN_AGAIN * unopened.borrow().all.len().div_ceil(1_000) as u32;
         let later = async {

@@ -65,6 +65,7 @@ pub(super) async fn count<E: NetEnv>(partitions: Rc<Partitions<E>>, every: Durat
         if verifications > VERIFICATIONS_MAX {
             displace_verifications(&partitions).await;
         }
+        partitions.cx.unparked().await;
     }
 }
 

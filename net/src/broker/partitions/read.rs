@@ -218,6 +218,7 @@ pub(crate) async fn read_cached<E: NetEnv>(
                     part.set(&partition, read);
                 }
                 left = left.saturating_sub(part.bytes());
+                partitions.work.on_step(spec.id, part.bytes());
             }
         }
     }
@@ -238,6 +239,7 @@ pub(crate) async fn read_granted<E: NetEnv>(
             .await
             .unwrap_or(part);
     }
+    partitions.work.on_step(spec.id, part.bytes());
     partitions.cx.env().turn().await;
     part
 }

@@ -16,6 +16,8 @@ const TURN_MIN: Duration = Duration::from_secs(10);
 const REPAIR_WAIT: Duration = Duration::from_secs(2);
 /// The pause after a shortage of descriptors or memory.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(1);
+/// The pause for a partition that is moving to another shard.
+const MOVE_PAUSE: Duration = Duration::from_millis(100);
 /// Each step counts for at least so many bytes, because a small log costs a seek.
 const STEP_BYTES_MIN: u64 = 64 << 10;
 
@@ -26,6 +28,10 @@ pub(crate) async fn turn<E: NetEnv>(
     bytes_per_second: u64,
 ) -> Option<Offset> {
     let (env, dir) = (partitions.cx.env(), &partitions.cx.stores.dirs.all[dir]);
+    if partitions.is_expected_elsewhere(id) || !partitions.cx.owns(id) {
+        partitions.stops_within(MOVE_PAUSE).await;
+        return Some(from);
+    }
     let partition = partitions.opened(id)?;
     let (mut scrub, begun) = (partition.log().scrub(from), env.now());
     let mut last_damage = None;
@@ -58,7 +64,8 @@ pub(crate) async fn turn<E: NetEnv>(
                 Duration::ZERO
             }
         };
-        let is_over = scrub.position() > position && env.now().since(begun) >= TURN_MIN;
+        let is_over = scrub.position() > position && env.now().since(begun) >= TURN_MIN
+            || partitions.is_expected_elsewhere(id);
         if partitions.stops_within(pause).await || is_over {
             return Some(scrub.position());
         }

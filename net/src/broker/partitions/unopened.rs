@@ -18,6 +18,8 @@ pub(crate) struct Unopened {
     last: Option<TopicId>,
     /// Rises when one comes without a new image.
     pub returned: Watch,
+    /// Rises when one comes from another shard.
+    pub arrived: Watch,
 }
 
 impl Unopened {
@@ -35,6 +37,11 @@ impl Unopened {
     pub fn retry(&mut self, id: TopicPartition) {
         self.all.insert(id);
         self.returned.raise(self.returned.value() + 1);
+    }
+
+    pub fn on_arrival(&mut self, id: TopicPartition) {
+        self.insert(id);
+        self.arrived.raise(self.arrived.value() + 1);
     }
 
     /// Lines all of them up, and returns their number.

@@ -64,7 +64,10 @@ pub(crate) async fn purge<E: NetEnv>(shard: Shard<E>) {
 }
 
 async fn purge_one<E: NetEnv>(shard: &Shard<E>, topic: TopicId) {
-    let purge = async move |shard: &Shard<E>| shard.partitions().purge(topic).await;
+    let purge = async move |shard: &Shard<E>| {
+        shard.partitions().purge(topic).await;
+        shard.routes.forget(topic);
+    };
     let calls: Vec<_> = shard.others().map(|other| shard.call(other, purge)).collect();
     purge(shard).await;
     for call in calls {

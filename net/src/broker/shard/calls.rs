@@ -18,6 +18,7 @@ use engine::ids::TopicPartition;
 use futures_lite::future;
 
 use crate::broker::mesh::{self, Answering};
+use crate::broker::routes::Use;
 pub use crate::broker::shard::{Call, ShardEnds, ShardMesh};
 use crate::broker::shard::{Erased, Shard};
 use crate::env::NetEnv;
@@ -127,6 +128,24 @@ impl<E: NetEnv> Shard<E> {
         })
     }
 
+    /// Runs `work` on the shard that owns a partition, which stays there meanwhile.
+    pub(crate) async fn on_owner<T: Send + 'static>(
+        &self,
+        id: TopicPartition,
+        work: impl AsyncFnOnce(&Shard<E>) -> T + Send + 'static,
+    ) -> T {
+        let lease = self.routes.lease(Use::Write, [id]).await;
+        let work = async move |shard: &Shard<E>| {
+            let _lease = lease;
+            work(shard).await
+        };
+        if self.owns(id) {
+            work(self).await
+        } else {
+            self.call(self.owner(id), work).answer().await
+        }
+    }
+
     /// Gives each item to the shard that owns its partition, with one call for each shard. `work` gives
     /// one answer for each item. The answers come in the order of the items.
     pub async fn scatter<I: Send + 'static, T: Send + 'static>(
@@ -135,6 +154,18 @@ impl<E: NetEnv> Shard<E> {
         partition: impl Fn(&I) -> TopicPartition,
         work: impl AsyncFnOnce(&Shard<E>, Vec<I>) -> Vec<T> + Copy + Send + 'static,
     ) -> Vec<T> {
+        self.scatter_for(Use::Write, items, partition, work).await
+    }
+
+    /// The same for one kind of work.
+    pub(crate) async fn scatter_for<I: Send + 'static, T: Send + 'static>(
+        &self,
+        how: Use,
+        items: Vec<I>,
+        partition: impl Fn(&I) -> TopicPartition,
+        work: impl AsyncFnOnce(&Shard<E>, Vec<I>) -> Vec<T> + Copy + Send + 'static,
+    ) -> Vec<T> {
+        let lease = self.routes.lease(how, items.iter().map(&partition)).await;
         let owners: Vec<usize> = items.iter().map(|item| self.owner(partition(item))).collect();
         if owners.iter().all(|&owner| owner == self.index) {
             return work(self, items).await;
@@ -144,7 +175,14 @@ impl<E: NetEnv> Shard<E> {
             shares.entry(owner).or_default().push(item);
         }
         let own = shares.remove(&self.index).unwrap_or_default();
-        let call = |(to, share)| (to, self.call(to, async move |shard| work(shard, share).await));
+        let call = |(to, share)| {
+            let lease = lease.clone();
+            let work = async move |shard: &Shard<E>| {
+                let _lease = lease;
+                work(shard, share).await
+            };
+            (to, self.call(to, work))
+        };
         let calls: Vec<_> = shares.into_iter().map(call).collect();
         let mut answers = BTreeMap::from([(self.index, work(self, own).await.into_iter())]);
         for (owner, call) in calls {

@@ -46,6 +46,10 @@ impl<E: NetEnv> Shard<E> {
                 Access::ReadWrite
             });
         }
+        if !self.routes.is_fixed() && self.index == 0 {
+            let added = delta.replica_changes(me).filter(|it| it.before.is_none()).count();
+            self.metadata.added.raise(self.metadata.added.value() + added as u64);
+        }
         for replica in delta.replica_changes(me).filter(|replica| self.owns(replica.id)) {
             if let Some(after) = replica.after
                 && replica.before.is_none_or(|it| it.leader != after.leader)
@@ -96,6 +100,9 @@ impl<E: NetEnv> Shard<E> {
         if delta.brokers.iter().any(|it| it.after.as_ref().is_some_and(|it| it.is_active())) {
             self.reconsider_replicas();
         }
+        if self.is_parked() && !self.partitions().is_empty() {
+            self.fit();
+        }
         (self.0.on_image)(self, &delta);
         self.metadata.image_offset.raise(image.offset().value());
     }
@@ -134,6 +141,7 @@ impl<E: NetEnv> Shard<E> {
     /// Gives every shard the image, and returns when all have taken it. A client that learns that a
     /// topic exists can then use it on any connection.
     pub async fn publish(&self, image: Arc<Image>) {
+        let _turn = self.metadata.publishing.take().await;
         self.take_image(image.clone());
         for call in self.call_others(|shard| shard.take_image(image)) {
             call.answer().await;

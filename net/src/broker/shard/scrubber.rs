@@ -170,7 +170,7 @@ async fn pass<E: NetEnv>(shard: &Shard<E>, at: usize, state: &mut State, bytes_p
     if state.next.is_none() {
         (state.begun_at, state.findings, state.skipped, state.bytes) = (env.wall(), 0, 0, 0);
     }
-    let logs = logs_in(shard, at).await;
+    let logs = shard.routes.while_still(async || logs_in(shard, at).await).await;
     {
         let mut health = dir.health();
         let total_bytes = logs.iter().map(|(_, bytes)| bytes).sum();

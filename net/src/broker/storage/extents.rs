@@ -99,6 +99,15 @@ impl Extents {
         self.stored.borrow_mut().extract_if(ids, |_, _| true).for_each(drop);
     }
 
+    /// Takes the content of a slot, for the shard that writes it from now on.
+    pub fn take(&self, id: TopicPartition) -> Option<Extent> {
+        self.stored.borrow_mut().remove(&id)
+    }
+
+    pub fn put(&self, id: TopicPartition, extent: Extent) {
+        self.stored.borrow_mut().insert(id, extent);
+    }
+
     /// The log's extent, if its slot has another.
     pub fn changed<E: Env>(&self, log: &Log<E>) -> Option<Extent> {
         log.extent().filter(|now| match self.stored.borrow().get(&log.identity()) {

@@ -25,12 +25,17 @@ use engine::journal::Journal;
 use engine::log::moving::{has_mark, unfinished};
 use engine::log::recovery::Expected;
 use engine::log::{Bounds, Log, OpenError, Recovered, Shared, Volume};
+use engine::store::Share;
 use engine::{Store, StoreOptions};
 
 use crate::broker::extents::Extents;
 use crate::broker::files::{discarded, remove_files};
 use crate::broker::inventory;
 use crate::metrics::health::DirHealth;
+
+mod transfer;
+
+pub(crate) use transfer::Stored;
 
 /// A log directory, as all shards know it.
 #[derive(Debug)]
@@ -214,6 +219,7 @@ impl<E: Env> Stores<E> {
             (part(bounds.old_files_max), part(bounds.written_files_max));
         options.bounds = Bounds { old_files_max, written_files_max, ..bounds };
         options.cache_bytes = part(options.cache_bytes);
+        options.share = options.share.map(|share| divided(share, dirs.all.len()));
         let on = |dir: &LogDir| {
             options.volume = dir.volume.clone();
             Store::new(env, &dir.path, options.clone())
@@ -231,6 +237,12 @@ impl<E: Env> Stores<E> {
             has_looked: Cell::new(false),
             preferred: RefCell::default(),
         }
+    }
+
+    /// Changes the limits of the whole shard.
+    pub fn set_share(&self, share: Share) {
+        let share = divided(share, self.stores.len());
+        self.working().for_each(|(_, store)| store.set_share(&share));
     }
 
     /// The state that the logs of a directory share.
@@ -626,6 +638,14 @@ impl<E: Env> Stores<E> {
         lost.iter().for_each(|id| self.miss(*id));
         lost
     }
+}
+
+/// The part of a shard's limits that each of so many `dirs` gets.
+fn divided(share: Share, dirs: usize) -> Share {
+    let [cache_bytes, old_files_max, written_files_max] =
+        [share.cache_bytes, share.old_files_max, share.written_files_max]
+            .map(|all| (all / dirs).max(1));
+    Share { cache_bytes, old_files_max, written_files_max, ..share }
 }
 
 /// The first and the last partition that a topic can have.

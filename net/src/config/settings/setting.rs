@@ -97,7 +97,11 @@ impl Setting {
     }
 
     /// Its value among resolved settings, or its default.
-    fn value_in<T>(&self, settings: &[Shown], parse: fn(&str) -> Result<T, String>) -> T {
+    pub(in crate::config) fn value_in<T>(
+        &self,
+        settings: &[Shown],
+        parse: fn(&str) -> Result<T, String>,
+    ) -> T {
         let text = settings.iter().find(|it| it.name == self.name).and_then(|it| it.value.as_ref());
         let given = text.and_then(|text| parse(text).ok());
         given.unwrap_or_else(|| parse(self.default).expect("a default is valid"))
