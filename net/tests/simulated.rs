@@ -38,6 +38,8 @@ mod quotas;
 mod replicas;
 #[path = "simulated/rights.rs"]
 mod rights;
+#[path = "simulated/shard_moves.rs"]
+mod shard_moves;
 #[path = "simulated/sim_cluster.rs"]
 mod sim_cluster;
 

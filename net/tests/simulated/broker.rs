@@ -1,7 +1,7 @@
 //! A whole broker on a simulated machine, and clients of it on another one: for tests that speak
 //! the protocol and want it decided by a seed.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io::IoSlice;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -18,6 +18,7 @@ use net::broker::shard::Options;
 use net::config::{Inputs, Resolved, resolve};
 use net::env::sim::SimNet;
 use net::env::{NetEnv, Stream};
+use net::metrics::Metrics;
 use net::wire::{FRAME_LEN_BYTES, Message, Request, decode_response, encode_request};
 use security::Security;
 
@@ -36,6 +37,8 @@ pub struct Broker {
     may_fail: Rc<Cell<bool>>,
     /// See [`Options::compacting`].
     pub compacting: [Arc<AtomicUsize>; 3],
+    /// Those of its present life.
+    pub metrics: RefCell<Option<Arc<Metrics>>>,
     sim: Sim,
 }
 
@@ -45,8 +48,9 @@ impl Broker {
         let sim = Sim::new(seed);
         let (machine, clients) = (sim.node(), sim.node());
         let settings = settings.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        let (may_fail, compacting) = Default::default();
-        let broker = Broker { machine, clients, shards, settings, may_fail, compacting, sim };
+        let (may_fail, compacting, metrics) = Default::default();
+        let broker =
+            Broker { machine, clients, shards, settings, may_fail, compacting, metrics, sim };
         broker.begin();
         broker
     }
@@ -58,6 +62,9 @@ impl Broker {
     fn configuration(&self) -> Resolved {
         let own = [("listeners", format!("PLAINTEXT://{}", self.address()))];
         let own = own.into_iter().chain([("log.dirs", "/data".to_owned())]);
+        // Most tests choose their partitions by the shards that own them.
+        let is_placed = self.settings.iter().any(|(name, _)| *name == "shards.placement");
+        let own = own.chain((!is_placed).then(|| ("shards.placement", "fixed".to_owned())));
         let flags = own.chain(self.settings.iter().cloned());
         let flags = flags.map(|(name, value)| ("--test", name, value)).collect();
         resolve(Inputs { flags, ..Inputs::default() }).expect("a good configuration")
@@ -76,6 +83,7 @@ impl Broker {
             let dirs = dirs.split(',').map(|dir| LogDir::new(dir.as_ref(), false));
             options.dirs = Arc::new(LogDirs::new(dirs.collect()));
         }
+        self.metrics.replace(Some(options.metrics.clone()));
         let options = Arc::new(options);
         let net = SimNet::of(self.sim.executor());
         let bindings = net.bind(&self.machine, PORT, self.shards).expect("the port is free");

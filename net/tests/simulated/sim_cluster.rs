@@ -143,6 +143,8 @@ pub struct Setup {
     replacements: usize,
     /// Brokers have different numbers of shards, and another number after each start. No seed draws that.
     uneven: bool,
+    /// Partitions move between shards all the time. No seed draws that.
+    shards_move: bool,
     /// Disks have setbacks instead of failures. No seed draws that.
     setbacks: bool,
     /// A broker loses files of its partitions before the other faults begin. No seed draws that.
@@ -170,14 +172,22 @@ fn with_groups() -> Setup {
 }
 
 /// Runs the first `count` seeds and those that `once_failed`, or the seeds that the environment names.
-fn run_seeds(mut setup: Setup, count: u64, once_failed: &[u64]) -> Vec<Summary> {
+fn run_seeds(setup: Setup, count: u64, once_failed: &[u64]) -> Vec<Summary> {
+    run_each(|_| setup, count, once_failed)
+}
+
+/// The same with a setup that each seed chooses.
+fn run_each(setup: impl Fn(u64) -> Setup + Sync, count: u64, once_failed: &[u64]) -> Vec<Summary> {
+    let mut is_shown = false;
     if let Ok(level) = std::env::var("SIM_SHOW") {
         let level = level.parse().unwrap_or(tracing::Level::INFO);
         let _ = tracing_subscriber::fmt().without_time().with_max_level(level).try_init();
-        setup.is_shown = true;
+        is_shown = true;
     }
     let once_failed = once_failed.iter().copied().filter(|_| seeds::are_default());
-    seeds::all(once_failed.chain(seeds::chosen(count)), |seed| run(seed, setup))
+    seeds::all(once_failed.chain(seeds::chosen(count)), |seed| {
+        run(seed, Setup { is_shown, ..setup(seed) })
+    })
 }
 
 /// A test in which nothing happens would keep every promise: the runs that have a figure must exceed
@@ -423,6 +433,40 @@ fn shards_may_be_uneven_and_change() {
     assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
 }
 
+/// Each kind of story in turn, with partitions that move between shards.
+fn with_moves(seed: u64) -> Setup {
+    let plain = Setup { uneven: true, ..Setup::default() };
+    let stories = [
+        single(),
+        plain,
+        Setup { copies: true, ..with_groups() },
+        with_tiers(),
+        single(),
+        with_link_and_shares(),
+        Setup { setbacks: true, deletions: true, ..plain },
+        with_lasting_faults(),
+        with_lost_files(),
+        Setup { deletions: true, ..plain },
+        with_proxies(),
+    ];
+    Setup { shards_move: true, ..stories[seed as usize % stories.len()] }
+}
+
+#[test]
+fn partitions_move_between_shards_amid_all_faults() {
+    let runs = run_each(with_moves, 33, &[]);
+    assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
+    assert_mean(&runs, "moves between shards", 50.0, |run| Some(run.shard_moves[0]));
+    assert_mean(&runs, "moves that were postponed", 1.0, |run| Some(run.shard_moves[1]));
+}
+
+#[test]
+fn a_journal_that_remembers_a_moved_log_is_caught() {
+    let setup = Setup { shards_move: true, ..Setup::default() };
+    let run = |seed, mutant| engine::mutants::with(mutant, || run(seed, setup));
+    seeds::catch(engine::log::TransferMutant::JournalRemembers, run);
+}
+
 #[test]
 fn setbacks_end_no_node_and_break_no_promise() {
     let setup = Setup { setbacks: true, deletions: true, ..with_groups() };
@@ -445,13 +489,16 @@ fn the_same_seed_is_the_same_story() {
 fn nothing_outlives_a_run() {
     let all = Setup { copies: true, identities: true, ..with_groups() };
     let mut left = Vec::new();
-    for (seed, setup) in [(1, single()), (2, single()), (1, Setup::default()), (1, all), (2, all)] {
+    let moving = Setup { shards_move: true, ..all };
+    for (seed, setup) in
+        [(1, single()), (2, single()), (1, Setup::default()), (1, all), (2, all), (3, moving)]
+    {
         let world = World::new(seed, setup);
         let executor = world.sim.executor().clone();
         run_world(world, setup).expect("it keeps its promises");
         left.push(executor.handles() - 1);
     }
-    assert_eq!(left, [0; 5]);
+    assert_eq!(left, [0; 6]);
 }
 
 /// Catches each mutant. Returns the failures.

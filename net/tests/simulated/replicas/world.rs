@@ -419,7 +419,9 @@ pub async fn call<'q>(
 
 fn options(machine: &Node, me: BrokerId, cluster: &ClusterId, shards: usize) -> Options {
     let own = [("listeners", format!("PLAINTEXT://{}:1", SimNet::address(machine)))];
-    let own = own.into_iter().chain([("log.dirs", "/data".to_owned())]);
+    let own = own
+        .into_iter()
+        .chain([("log.dirs", "/data".to_owned()), ("shards.placement", "fixed".to_owned())]);
     let flags = own.map(|(name, value)| ("--test", name, value)).collect();
     let resolved = resolve(Inputs { flags, ..Inputs::default() }).expect("good settings");
     let mut options = Options::new(resolved, cluster.clone(), shards);

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinator::cluster::{ClusterId, DirectoryId, Incarnation};
@@ -19,6 +20,7 @@ use net::broker::shard::{Options, QuorumOptions};
 use net::config::{Inputs, Resolved, resolve};
 use net::env::sim::SimNet;
 use net::env::{LANE_LEN_MAX, NetEnv, mesh};
+use net::metrics::Metrics;
 use net::process::node::{Process, run_coordinator, run_shard};
 use security::Security;
 
@@ -81,6 +83,8 @@ pub struct Numbers {
     pub has_racks: bool,
     /// If set, it decides how many shards, 1 to 4, each life of each broker has.
     pub uneven: Option<u64>,
+    /// Whether partitions move between shards at random. Otherwise their placement is fixed.
+    pub shards_move: bool,
     /// Settings beyond the usual ones.
     pub settings: &'static [(&'static str, &'static str)],
     /// The numbers for tiered storage, if the run has a bucket.
@@ -107,6 +111,7 @@ impl Numbers {
             is_secure: false,
             has_racks: false,
             uneven: None,
+            shards_move: false,
             settings: &[],
             tiers: None,
             mutant,
@@ -136,6 +141,8 @@ pub struct Machine {
     /// The supervisor does not restart the present life.
     stays_down: Cell<bool>,
     pub lives: Cell<u64>,
+    /// The metrics of each life in which partitions may move between shards.
+    metrics: RefCell<Vec<Arc<Metrics>>>,
     /// `Some` for a copy of another machine: whether its directory shows that.
     copied: Option<bool>,
 }
@@ -157,6 +164,7 @@ impl Machine {
             stop: RefCell::new(Watch::new(0)),
             stays_down: Cell::new(false),
             lives: Cell::new(0),
+            metrics: RefCell::default(),
             copied: None,
         }
     }
@@ -177,6 +185,15 @@ impl Machine {
         drop(copy.node.env());
         copy.end(end);
         copy
+    }
+
+    /// How many partitions have moved between its shards, and how many attempts were given up.
+    pub fn shard_moves(&self) -> [u64; 2] {
+        let all = self.metrics.borrow();
+        let counts = all.iter().map(|it| [&it.scaling.moves, &it.scaling.postponed]);
+        counts.fold([0; 2], |sums, counts| {
+            [0, 1].map(|at| sums[at] + counts[at].load(Ordering::Relaxed))
+        })
     }
 
     /// Sets the voters.
@@ -258,7 +275,9 @@ impl Machine {
 
     fn resolved(&self) -> Resolved {
         let of_tiers = self.numbers.tiers.iter().flat_map(TierNumbers::settings);
+        let placement = if self.numbers.shards_move { "random" } else { "fixed" };
         let flags = self.settings().into_iter().chain(of_tiers);
+        let flags = flags.chain([("shards.placement", placement.to_owned())]);
         let flags = flags.map(|(name, value)| ("--test", name, value)).collect();
         resolve(Inputs { flags, ..Inputs::default() }).expect("a good configuration")
     }
@@ -364,6 +383,7 @@ impl Machine {
         self.past.borrow_mut().begin(self.lost.get(), fresh);
         self.run.set(fresh);
         let options = Arc::new(self.options());
+        self.metrics.borrow_mut().extend(self.numbers.shards_move.then(|| options.metrics.clone()));
         self.lost.set(Loss::Nothing);
         let bind = |port, shards| net.bind(&self.node, port, shards).expect("the port is free");
         if !self.role.serves() {

@@ -104,6 +104,8 @@ pub struct Summary {
     pub accepted: Option<u64>,
     /// The bytes in the bucket, and the gets of them.
     pub tiered: Option<(u64, u64)>,
+    /// Moves of partitions between shards, and attempts that were given up.
+    pub shard_moves: [u64; 2],
 }
 
 /// The summary of a run's groups.
@@ -180,6 +182,7 @@ pub fn run_world(world: World, setup: Setup) -> Result<Summary, String> {
         groups: world.groups.as_ref().map(Groups::summary),
         copied: world.copies.as_ref().map(|copies| copies.copied.get()),
         deletions: world.deletions.get(),
+        shard_moves: [0, 1].map(|at| world.machines.iter().map(|it| it.shard_moves()[at]).sum()),
         moves: world.link.as_ref().map(|link| link.moves.value()),
         accepted: world.shares.as_ref().map(Shares::accepted),
         tiered: world.tiers.as_ref().map(|it| (Tiers::uploaded(&world), it.store.reads.get())),
@@ -206,7 +209,7 @@ impl World {
         numbers.uneven = setup.uneven.then(|| random.below(u64::MAX));
         numbers.single = setup.is_single.then(|| Limits::draw(&random));
         (numbers.is_secure, numbers.has_racks) = (is_secure, setup.racks);
-        numbers.settings = setup.settings;
+        (numbers.settings, numbers.shards_move) = (setup.settings, setup.shards_move);
         numbers.tiers = setup.tiers.then(|| TierNumbers::draw(&sim.workload(TIER_STREAM)));
         if setup.lasting {
             // A leader tells a silent follower from a slow one only after several fetches.
