@@ -1,11 +1,14 @@
 //! The troubles that brokers heal by themselves, and their scrubs. Only Ringbolt tells of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use engine::ids::TopicId;
 use net::wire::health::{DescribeHealthRequest, HealthOfDir, StartScrubRequest};
 use serde::Serialize;
 
-use super::{Admin, BucketFault, Cluster, Each, Result, TierBytes, To, TopicPartition, check};
+use super::{
+    Admin, BucketFault, Cluster, Each, Result, TierBytes, To, Topic, TopicPartition, check,
+};
 
 /// The troubles of one broker. Its counts begin at its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -31,6 +34,12 @@ pub struct Healing {
     pub offline: u64,
     /// Its number of shards.
     pub shards: u64,
+    /// How many of them are active; `None` before 0.3.
+    pub active_shards: Option<u64>,
+    /// The percent of a core that each of those keeps busy. Empty if the placement is fixed.
+    pub shard_loads: Vec<u64>,
+    /// The partitions that have moved between its shards.
+    pub shard_moves: u64,
     /// The faults of its bucket, and the bad objects that it has met.
     pub bucket_faults: Vec<BucketFault>,
     /// The tiered partitions that it leads, by topic.
@@ -141,6 +150,25 @@ impl Admin {
         })
     }
 
+    /// The shard that owns each partition of a topic on its leader, by the partition's index. A leader that does not
+    /// tell has none: it is an earlier release, or the user may not describe the cluster.
+    pub fn leading_shards(&mut self, topic: &Topic) -> BTreeMap<i32, u32> {
+        let (mut request, mut shards) = (DescribeHealthRequest::default(), BTreeMap::new());
+        (request.damaged_max, request.placed_topic) =
+            (0, TopicId::parse(&topic.id).unwrap_or(TopicId::ZERO));
+        for leader in BTreeSet::from_iter(topic.partitions.iter().filter_map(|it| it.leader)) {
+            let owners = self.call_extension(To::Broker(leader), &request, |it| {
+                Ok(Vec::from_iter(it.owners.iter()))
+            });
+            let all = topic.partitions.iter().zip(owners.unwrap_or_default());
+            let led = all.filter(|(partition, _)| partition.leader == Some(leader));
+            shards.extend(
+                led.filter_map(|(it, shard)| Some((it.partition, u32::try_from(shard).ok()?))),
+            );
+        }
+        shards
+    }
+
     fn healing_of(&mut self, id: i32) -> Result<Healing> {
         self.call_extension(To::Broker(id), &DescribeHealthRequest::default(), |response| {
             check(response.error_code, None)?;
@@ -159,6 +187,13 @@ impl Admin {
                 failed_dirs: count(response.failed_dirs.into()),
                 offline: count(response.offline),
                 shards: count(response.shards.into()),
+                active_shards: response.active_shards.try_into().ok(),
+                shard_loads: response
+                    .shard_loads
+                    .iter()
+                    .map(|it| (count(it.into()) + 5) / 10)
+                    .collect(),
+                shard_moves: count(response.shard_moves),
                 version: response.version.into(),
                 commit: response.commit.into(),
                 bucket_faults: response.bucket_faults.iter().map(BucketFault::of).collect(),

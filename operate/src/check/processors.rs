@@ -1,4 +1,4 @@
-//! The checks of the processors: their governor, the network's interrupts, and NUMA.
+//! The checks of the processors: their governor and sleep states, the network's interrupts, and NUMA.
 
 use std::collections::BTreeSet;
 
@@ -8,6 +8,7 @@ use super::{Finding, Level, Machine};
 /// Runs them for a node with so many shards on these drives.
 pub(super) fn examine(machine: &Machine, shards: usize, drives: &[Device]) -> Vec<Finding> {
     let mut findings = vec![governor(machine)];
+    findings.extend(sleep_states(machine));
     let cards = machine.list("/sys/class/net");
     findings.extend(cards.iter().filter_map(|card| interrupts(machine, card)));
     findings.extend(numa(machine, shards, drives));
@@ -35,6 +36,34 @@ fn governor(machine: &Machine) -> Finding {
     let found = Finding::new("governor", Level::Warning, text);
     let found = files.iter().fold(found, |found, file| found.write(file, "performance"));
     found.remedy(format!("echo performance | tee {}", file("policy*")))
+}
+
+/// A shard sleeps between two requests, so each may wait for its core to wake.
+fn sleep_states(machine: &Machine) -> Option<Finding> {
+    /// A state is deep if leaving it takes longer, in microseconds: about a request's time in the broker.
+    const LATENCY_MAX: u64 = 20;
+    let allowed = cpus(&machine.field("/proc/self/status", "Cpus_allowed_list:"));
+    let (mut has_states, mut deep) = (false, BTreeSet::new());
+    for dir in allowed.iter().map(|cpu| format!("/sys/devices/system/cpu/cpu{cpu}/cpuidle")) {
+        for state in machine.list(&dir).iter().filter(|name| name.starts_with("state")) {
+            let read = |name: &str| machine.read(format!("{dir}/{state}/{name}"));
+            let latency = read("latency").parse::<u64>().unwrap_or(0);
+            has_states = true;
+            deep.extend(
+                (latency > LATENCY_MAX && read("disable") != "1").then(|| (latency, read("name"))),
+            );
+        }
+    }
+    let names = Vec::from_iter(deep.iter().map(|(latency, name)| format!("{name} ({latency} µs)")));
+    let text =
+        format!("A request after a pause waits for its core to leave {}.", names.join(" or "));
+    has_states.then(|| match names.is_empty() {
+        true => Finding::new("sleep", Level::Ok, "No processor sleeps deeply."),
+        false => Finding::new("sleep", Level::Note, text).remedy(format!(
+            "Where latency counts for more than power: cpupower idle-set -D {}",
+            LATENCY_MAX + 1
+        )),
+    })
 }
 
 /// Only network cards need this: the kernel spreads the interrupts of NVMe drives itself.
@@ -82,12 +111,18 @@ fn numa(machine: &Machine, shards: usize, drives: &[Device]) -> Vec<Finding> {
         return vec![Finding::new("numa", Level::Ok, "All memory is equally near.")];
     }
     let list = |node: &str| machine.read(format!("/sys/devices/system/node/node{node}/cpulist"));
-    // Shards pin themselves to the allowed processors, and the NUMA nodes take turns.
+    // Shards pin themselves to the allowed processors: to physical cores first, and to one NUMA node after the other.
     let allowed = cpus(&machine.field("/proc/self/status", "Cpus_allowed_list:"));
-    let ranked =
-        |node: &&str| cpus(&list(node)).into_iter().filter(|cpu| allowed.contains(cpu)).enumerate();
-    let order: BTreeSet<_> = nodes.iter().flat_map(ranked).collect();
-    let pinned: Vec<_> = order.into_iter().take(shards).map(|(_, cpu)| cpu).collect();
+    let is_sibling = |cpu: &u16| {
+        let siblings =
+            machine.read(format!("/sys/devices/system/cpu/cpu{cpu}/topology/thread_siblings_list"));
+        cpus(&siblings).iter().any(|other| other < cpu && allowed.contains(other))
+    };
+    let mut pinned = Vec::from_iter(
+        nodes.iter().flat_map(|node| cpus(&list(node))).filter(|cpu| allowed.contains(cpu)),
+    );
+    pinned.sort_by_cached_key(is_sibling);
+    pinned.truncate(shards);
     let mut findings = Vec::new();
     for node in nodes {
         let list = list(node);
@@ -103,7 +138,7 @@ fn numa(machine: &Machine, shards: usize, drives: &[Device]) -> Vec<Finding> {
             format!("NUMA node {node}: processors {list}; shards: {shards}; drives: {names}.");
         findings.push(match shards == 0 && !here.is_empty() {
             true => Finding::new("numa", Level::Note, text + " All their IO crosses nodes.")
-                .remedy("Set shards=all, or choose processors with CPUAffinity= in the unit."),
+                .remedy("Set shards=all, or choose processors with shards.cores."),
             false => Finding::new("numa", Level::Ok, text),
         });
     }

@@ -36,6 +36,10 @@ const TREE: &str = r"
 /sys/devices/{system/node/node1/,pci1/local_}cpulist = 4-5,6,7
 /sys/devices/system/cpu/cpufreq/policy{0,1}/scaling_governor = performance
 /sys/devices/system/clocksource/clocksource0/{current,available}_clocksource = tsc
+/sys/devices/system/cpu/cpu{0,7}/cpuidle/state{0,1}/latency = 2
+/sys/devices/system/cpu/cpu7/cpuidle/state2/latency = 133
+/sys/devices/system/cpu/cpu7/cpuidle/state2/name = C6
+/sys/devices/system/cpu/cpu7/cpuidle/state2/disable = 1
 /sys/class/net/eth0/operstate = up
 /proc/irq/{40,41}/smp_affinity_list = 0-7
 /proc/irq/40/effective_affinity_list = 4
@@ -95,7 +99,7 @@ impl Server {
         });
         let probes = Probes {
             dirs: dirs.into(),
-            shards: 2,
+            shards: 8,
             uring_error: None,
             foreign_hosts: [].into(),
             is_synchronized: Some(true),
@@ -154,6 +158,7 @@ fn other_faults_are_left_to_the_operator() {
         ("/srv/a/log/meta.properties = node.id=2", Level::Danger, "node.id=2, not 1"),
         ("/proc/sys/kernel/osrelease = 5.7.1", Level::Danger, "5.8"),
         ("/proc/sys/kernel/osrelease = 5.10.0", Level::Note, "cachestat"),
+        ("/sys/devices/system/cpu/cpu7/cpuidle/state2/disable = 0", Level::Note, "C6 (133 µs)"),
         ("/proc/7/limits = Max open files 1 65535 files", Level::Warning, "LimitNOFILE"),
         ("/proc/self/status = Cpus_allowed_list: 0-3", Level::Note, "shards: 0; drives: sda, sdb"),
         (

@@ -52,7 +52,11 @@ fn machine(line: &Line) -> Outcome<(String, usize)> {
     let is_installed = file.as_deref() == Some(Path::new(INSTALLED));
     let machine = Machine("/".into());
     let (review, problems, mut sections) = match resolved {
-        Ok(resolved) => {
+        Ok(mut resolved) => {
+            // The checks then see the processors that the broker would.
+            let settings = Vec::from_iter(resolved.shown());
+            net::process::shards::confine(&settings)?;
+            net::process::shards::count_listed(&mut resolved.config, &settings);
             let probes = output::progress("Timing flushes", |_| Probes::take(&resolved.config));
             let mut sections = examine(&machine, &resolved.config, &probes, is_installed);
             let tried = |config| output::progress("Trying the bucket", |_| bucket::examine(config));

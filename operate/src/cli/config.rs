@@ -124,6 +124,7 @@ fn memory(resolved: Resolved) -> String {
     let store = StoreConfig::of(&settings);
     let mut config = resolved.config;
     process::memory::detect(&mut config);
+    process::shards::count_listed(&mut config, &settings);
     let sizing =
         Sizing::new(&config, process::shards::count(&config), process::memory::descriptors());
     sizing.fit(&mut config, &settings);

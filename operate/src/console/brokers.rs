@@ -6,12 +6,13 @@ use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, link, table};
 use super::{Visit, charts, overview};
-use crate::admin::{Error, LogDir, Result, Snapshot, USED_PERCENT_MAX, health_with};
+use crate::admin::{Each, Error, Healing, LogDir, Result, Snapshot, USED_PERCENT_MAX, health_with};
 use crate::units;
 
 pub(super) fn list(visit: &mut Visit<'_>) -> Result<Page> {
     let snapshot = visit.admin.snapshot(None)?;
-    let mut found = health_with(&snapshot, &visit.admin.healing(&snapshot.cluster));
+    let healing = visit.admin.healing(&snapshot.cluster);
+    let mut found = health_with(&snapshot, &healing);
     found.retain(|it| it.topic.is_none() || it.broker.is_some());
     let dirs =
         snapshot.dirs.iter().flat_map(|(id, dirs)| dirs.iter().flatten().map(|dir| (*id, dir)));
@@ -21,6 +22,7 @@ pub(super) fn list(visit: &mut Visit<'_>) -> Result<Page> {
         #live {
             .notes { (overview::findings(&found)) }
             section { (summary(&snapshot)) }
+            (shards(&healing))
             (directories(dirs))
             @if let Some(quorum) = &snapshot.quorum {
                 @let leader = quorum.leader.filter(|_| !is_lost);
@@ -104,6 +106,27 @@ pub fn summary(snapshot: &Snapshot) -> Markup {
             } }
         },
     )
+}
+
+/// A row for each broker that tells of its shards.
+fn shards(all: &Each<i32, Healing>) -> Markup {
+    let told = all.iter().filter_map(|(id, it)| Some((id, it.as_ref().ok()?)));
+    let told = Vec::from_iter(told.filter_map(|(id, it)| Some((id, it, it.active_shards?))));
+    let rows = html! {
+        @for (id, it, active) in &told { tr {
+            td { (id) }
+            td.n { (active) span.dim { " of " (it.shards) } }
+            td.wrap {
+                @if it.shard_loads.is_empty() { span.dim { "fixed placement" } }
+                @for (shard, percent) in it.shard_loads.iter().enumerate() {
+                    span.load { span.dim { (shard) " " } (charts::meter(*percent, 100, if *percent >= 90 { "warn" } else { "" })) (percent) "%" } " "
+                }
+            }
+            td.n { (count(it.shard_moves)) }
+        } }
+    };
+    let columns = ["Broker", "Active.n", "Load of each", "Moves.n"];
+    html! { @if !told.is_empty() { section { h2 { "Shards" } (table(&columns, rows)) } } }
 }
 
 fn fullness(dir: &LogDir) -> Markup {

@@ -218,7 +218,11 @@ impl Snapshot {
             flushes,
             devices: [&DEVICES.misses, &DEVICES.missed_bytes, &DEVICES.errors]
                 .map(|it| it.load(Relaxed)),
-            held_bytes_max: node.config.shard_queued_bytes_max,
+            held_bytes_max: metrics
+                .scaling
+                .budget_bytes
+                .load(Relaxed)
+                .max(node.config.shard_queued_bytes_max),
             process: Process::read(),
             bucket: Bucket::of(node),
         }

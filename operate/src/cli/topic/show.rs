@@ -67,6 +67,12 @@ pub(super) fn one(connection: &Connection, admin: &mut Admin, name: &str) -> Out
     found.retain(|it| {
         it.broker.is_none_or(|id| topic.partitions.iter().any(|it| it.replicas.contains(&id)))
     });
+    // A broker that has just failed to answer is not asked again.
+    let mut answering = topic.clone();
+    for partition in &mut answering.partitions {
+        partition.leader = partition.leader.filter(|id| healing.get(id).is_some_and(Result::is_ok));
+    }
+    let shards = admin.leading_shards(&answering);
     let (mut values, mut rows) = (Vec::new(), Vec::new());
     for (id, partition) in ids.iter().zip(&topic.partitions) {
         let [start, end] = [&starts, &ends].map(|offsets| offsets.get(id)?.as_ref().ok());
@@ -78,11 +84,13 @@ pub(super) fn one(connection: &Connection, admin: &mut Admin, name: &str) -> Out
         values.push(json!({
             "partition": id.partition, "leader": partition.leader, "replicas": partition.replicas,
             "isr": partition.isr, "start": start, "end": end, "bytes": size, "problems": problems,
+            "shard": shards.get(&id.partition),
         }));
         let moving = snapshot.reassignments.iter().any(|it| it.id == *id).then_some("(moving)");
         rows.push([
             id.partition.to_string(),
             or_dash(partition.leader),
+            or_dash(shards.get(&id.partition)),
             list(&partition.replicas),
             list(behind),
             or_dash(start),
@@ -102,6 +110,7 @@ pub(super) fn one(connection: &Connection, admin: &mut Admin, name: &str) -> Out
             [
                 ">PARTITION",
                 ">LEADER",
+                ">SHARD",
                 "REPLICAS",
                 "OUT-OF-SYNC",
                 ">START",

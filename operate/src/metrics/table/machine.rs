@@ -176,6 +176,43 @@ pub const PROCESS: &[Metric] = &[
         ..PLAIN
     },
     Metric {
+        name: "ringbolt_shards_active",
+        help: "Shards that the broker uses now. The others are parked.",
+        read: |node, out| out.one(node.metrics.scaling.active.load(Relaxed)),
+        panels: &[Graph("Active shards", "short", "max by (instance) (@{})")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_shard_load_ratio",
+        labels: &["shard"],
+        help: "The part of a core that a shard and its helper threads keep busy; 0 with a fixed placement.",
+        read: |node, out| out.each(node.metrics.scaling.loads().enumerate()),
+        panels: &[Graph(
+            "Load, top shards",
+            "percentunit",
+            "topk(10, sum by (instance, shard) (@{}))",
+        )],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_shard_moves_total",
+        help: "Partitions that have moved to another shard.",
+        read: |node, out| out.one(node.metrics.scaling.moves.load(Relaxed)),
+        panels: &[Graph("Moves between shards", "cps", "sum by (instance) (rate(@{}[]))")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_shard_moves_postponed_total",
+        help: "Attempts to move a partition that were given up, because it was busy.",
+        read: |node, out| out.one(node.metrics.scaling.postponed.load(Relaxed)),
+        panels: &[Graph(
+            "Postponed moves between shards",
+            "cps",
+            "sum by (instance) (rate(@{}[]))",
+        )],
+        ..PLAIN
+    },
+    Metric {
         name: "ringbolt_shard_turns_total",
         labels: &["shard"],
         help: "Turns that a shard has given its tasks.",
@@ -237,7 +274,7 @@ pub const PROCESS: &[Metric] = &[
     },
     Metric {
         name: "ringbolt_shard_budget_bytes",
-        help: "The memory that each shard may hold: shard.queued.bytes.max.",
+        help: "The memory that each active shard may hold: shard.queued.bytes.max, which follows their number.",
         read: |node, out| out.one(node.held_bytes_max),
         ..PLAIN
     },
