@@ -48,6 +48,7 @@ mod report;
 mod scale;
 mod scenario;
 mod schedule;
+mod shards;
 mod share;
 mod start;
 mod summary;
@@ -100,6 +101,8 @@ enum Command {
     Idle(idle::Args),
     /// How CPU time and memory grow with clients, shards, partitions and segments
     Scale(scale::Args),
+    /// A step from a light load to the peak, even and skewed: shards that follow the load, beside a fixed placement
+    Shards(shards::Args),
     /// Consumer groups: offset commits, rebalances, churn, and compaction
     Groups(groups::Args),
     /// Share groups: accepted records on one partition, also on Apache Kafka
@@ -143,6 +146,7 @@ fn main() -> ExitCode {
         Command::Scenario(args) => scenario::run(&args),
         Command::Idle(args) => idle::run(&args),
         Command::Scale(args) => scale::run(&args),
+        Command::Shards(args) => shards::run(&args),
         Command::Groups(args) => groups::run(&args),
         Command::Share(args) => share::run(&args),
         Command::Transactions(args) => transactions::run(&args),
