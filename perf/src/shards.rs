@@ -83,7 +83,9 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
             turns[at].push(systems[at].turn(args, is_skewed)?);
             progress.inc(1);
         }
-        let of = |at: usize, figure: fn(&Turn) -> f64| median(&Vec::from_iter(turns[at].iter().map(figure)));
+        let of = |at: usize, figure: fn(&Turn) -> f64| {
+            median(&Vec::from_iter(turns[at].iter().map(figure)))
+        };
         rows.extend(systems.iter().enumerate().map(|(at, system)| {
             row![
                 load,
@@ -99,8 +101,17 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         }));
     }
     progress.finish_and_clear();
-    let header =
-        ["load", "broker", "cores at rest", "ramp", "peak", "÷ fixed", "longest wait", "active", "moves"];
+    let header = [
+        "load",
+        "broker",
+        "cores at rest",
+        "ramp",
+        "peak",
+        "÷ fixed",
+        "longest wait",
+        "active",
+        "moves",
+    ];
     report.table("A step from a light load to the peak, with acks=all; medians", &header, rows);
     report.note("The ramp and the longest wait are those of the first seconds after the step, and the peak follows them.");
     report.end();
@@ -109,24 +120,39 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
 
 impl System {
     fn start(args: &Args, shards: usize, placement: &str) -> Result<System, PerfError> {
-        let given = args.broker.config.as_ref().map(|it| std::fs::read_to_string(it).map_err(named("reading", it)));
+        let given = args
+            .broker
+            .config
+            .as_ref()
+            .map(|it| std::fs::read_to_string(it).map_err(named("reading", it)));
         let given = given.transpose()?.unwrap_or_default();
-        let config = tempfile::NamedTempFile::new().map_err(named("making", &std::env::temp_dir()))?;
+        let config =
+            tempfile::NamedTempFile::new().map_err(named("making", &std::env::temp_dir()))?;
         // Three brokers share the machine, and only the first would get cores of its own.
         let own = "shards.pin=false\nlog.retention.check.interval.ms=5000";
         let text = format!("{own}\nshards.placement={placement}\n{given}\n");
         std::fs::write(config.path(), text).map_err(named("writing", config.path()))?;
-        let own = OwnArgs { shards: Some(shards), config: Some(config.path().into()), ..args.broker.clone() };
+        let own = OwnArgs {
+            shards: Some(shards),
+            config: Some(config.path().into()),
+            ..args.broker.clone()
+        };
         let launcher = Launcher::new(&own)?;
         let mut broker = launcher.start()?;
         let mut client = broker.connect()?;
         let mut create = |name, partitions: i32| {
             let retained = RETAINED_BYTES / partitions as usize;
             let sizes = [retained / 2, (retained / 2).max(1 << 20)].map(|it| it.to_string());
-            topic::create(&mut client, name, partitions, &[("retention.bytes", &sizes[0]), ("segment.bytes", &sizes[1])])
+            topic::create(
+                &mut client,
+                name,
+                partitions,
+                &[("retention.bytes", &sizes[0]), ("segment.bytes", &sizes[1])],
+            )
         };
         let topics = [create("perf-wide", args.partitions)?, create("perf-hot", 2)?];
-        let name = if shards == 1 { "1 shard".into() } else { format!("{shards} shards, {placement}") };
+        let name =
+            if shards == 1 { "1 shard".into() } else { format!("{shards} shards, {placement}") };
         Ok(System { name, broker, _launcher: launcher, topics })
     }
 
@@ -158,16 +184,25 @@ impl System {
         let light = |seconds| put(&wide, Rate::PerSecond(LIGHT_RATE), seconds);
         let before = machine::cpu_of(&pids).unwrap_or_default();
         light(args.rest)?;
-        let light_cores = (machine::cpu_of(&pids).unwrap_or_default() - before).div_duration_f64(args.rest);
+        let light_cores =
+            (machine::cpu_of(&pids).unwrap_or_default() - before).div_duration_f64(args.rest);
         let (_, moves) = self.shards()?;
         let [ramp, peak] = thread::scope(|scope| {
             let others = is_skewed.then(|| scope.spawn(|| light(2 * args.seconds)));
-            let both = [(); 2].map(|()| put(if is_skewed { &hot } else { &wide }, Rate::Max, args.seconds));
+            let both = [(); 2]
+                .map(|()| put(if is_skewed { &hot } else { &wide }, Rate::Max, args.seconds));
             others.map(|it| it.join().expect("no load panics")).transpose().map(|_| both)
         })?;
         let ((ramp, peak), (active_shards, moved)) = ((ramp?, peak?), self.shards()?);
         let rate = |outcome: &Outcome| outcome.bytes as f64 / outcome.elapsed.as_secs_f64();
         let wait = ramp.timings.response.max() as f64;
-        Ok(Turn { light_cores, ramp: rate(&ramp), peak: rate(&peak), wait, active_shards, moves: moved - moves })
+        Ok(Turn {
+            light_cores,
+            ramp: rate(&ramp),
+            peak: rate(&peak),
+            wait,
+            active_shards,
+            moves: moved - moves,
+        })
     }
 }

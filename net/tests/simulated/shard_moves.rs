@@ -209,7 +209,6 @@ fn run(seed: u64) {
         .moves
         .load(Ordering::Relaxed);
     assert!(moves > 0, "nothing has moved");
-    println!("seed {seed}: {moves} moves");
 }
 
 #[test]
@@ -218,7 +217,7 @@ fn clients_see_no_error_no_reordering_and_no_rebalance() {
 }
 
 #[test]
-fn a_batch_that_does_not_keep_its_partition_is_caught() {
+fn mutants_are_caught() {
     let run = |seed, mutant| engine::mutants::with(mutant, || seeds::attempt(|| Ok(run(seed))));
     let how = seeds::catch(TransferMutant::LeaseStaysBehind, run);
     assert!(how.contains("InOrderAndWithoutError"), "{how}");

@@ -461,7 +461,7 @@ fn partitions_move_between_shards_amid_all_faults() {
 }
 
 #[test]
-fn a_journal_that_remembers_a_moved_log_is_caught() {
+fn move_mutants_are_caught() {
     let setup = Setup { shards_move: true, ..Setup::default() };
     let run = |seed, mutant| engine::mutants::with(mutant, || run(seed, setup));
     seeds::catch(engine::log::TransferMutant::JournalRemembers, run);

@@ -381,7 +381,10 @@ fn a_host_with_one_connection_gets_as_much_time_as_one_with_many() {
 #[test]
 fn a_produce_does_not_time_out_while_another_shard_still_holds_its_batch() {
     let data = tempfile::tempdir().expect("a directory");
-    let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "2")]);
+    let broker = Broker::start_with(
+        data.path(),
+        &[("RINGBOLT_SHARDS", "2"), ("RINGBOLT_SHARDS_PLACEMENT", "fixed")],
+    );
     let mut client = broker.client();
     create_with(&mut client, "t", 64);
     let topic = super::grow::metadata(&mut client, |all| all.topics.first().expect("one").topic_id);

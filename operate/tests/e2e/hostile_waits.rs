@@ -104,7 +104,10 @@ fn clients_that_are_gone_hold_nothing() {
 #[test]
 fn a_fetch_session_goes_on_over_any_connection() {
     let data = tempfile::tempdir().expect("a directory");
-    let broker = Broker::start_with(data.path(), &[("RINGBOLT_SHARDS", "2")]);
+    let broker = Broker::start_with(
+        data.path(),
+        &[("RINGBOLT_SHARDS", "2"), ("RINGBOLT_SHARDS_PLACEMENT", "fixed")],
+    );
     let mut first = broker.client();
     create_with(&mut first, "t", 8);
     produce(&mut first, "t", "one", -1);

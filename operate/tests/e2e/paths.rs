@@ -9,7 +9,14 @@ use super::*;
 const RUNTIMES: [&str; 2] = ["epoll", "uring"];
 
 fn start(data: &Path, runtime: &str) -> Broker {
-    Broker::start_with(data, &[("RINGBOLT_SHARDS", "2"), ("RINGBOLT_IO_RUNTIME", runtime)])
+    Broker::start_with(
+        data,
+        &[
+            ("RINGBOLT_SHARDS", "2"),
+            ("RINGBOLT_SHARDS_PLACEMENT", "fixed"),
+            ("RINGBOLT_IO_RUNTIME", runtime),
+        ],
+    )
 }
 
 /// The number behind `name` in a file of /proc, for each shard's thread.

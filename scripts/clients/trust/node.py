@@ -111,6 +111,7 @@ class Node:
             "listener.security.protocol.map": ",".join(map(":".join, listeners.items())),
             "log.dirs": WORK / f"{name}.data",
             "shards": 2,
+            "shards.placement": "fixed",
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:admin;User:CN=node",
             "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
