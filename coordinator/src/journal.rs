@@ -40,11 +40,13 @@ pub struct Journal<E: Env> {
     /// because another leader may have written in between.
     epoch: LeaderEpoch,
     loads: Loads,
+    /// Its runtime gets the state of an earlier one, and begins no load before that.
+    pub(crate) is_resumed: bool,
 }
 
 impl<E: Env> Clone for Journal<E> {
     fn clone(&self) -> Self {
-        Journal { partition: self.partition.clone(), epoch: self.epoch, loads: self.loads.clone() }
+        Journal { partition: self.partition.clone(), loads: self.loads.clone(), ..*self }
     }
 }
 
@@ -183,12 +185,18 @@ impl<E: Env> Journal<E> {
     /// A journal on a partition that this broker leads, for its current leader epoch.
     pub fn new(partition: Partition<E>) -> Journal<E> {
         let epoch = partition.epoch();
-        Journal { partition, epoch, loads: Loads::default() }
+        Journal { partition, epoch, loads: Loads::default(), is_resumed: false }
     }
 
     /// Its replays take turns with these.
     pub fn with_loads(self, loads: Loads) -> Journal<E> {
         Journal { loads, ..self }
+    }
+
+    /// If so, its runtime waits for [`Runtime::resume`](crate::runtime::Runtime::resume).
+    #[doc(hidden)]
+    pub fn resumed(self, is_resumed: bool) -> Journal<E> {
+        Journal { is_resumed, ..self }
     }
 
     /// Whether this broker leads in the journal's leader epoch, and the log accepts records.

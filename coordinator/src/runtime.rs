@@ -142,7 +142,9 @@ impl<E: Env, M: Machine> Runtime<E, M> {
             is_repairable: Cell::new(false),
             replays: Watch::new(0),
         }));
-        env.spawn(Queue::Request, load(runtime.0.clone()));
+        if !runtime.0.journal.is_resumed {
+            env.spawn(Queue::Request, load(runtime.0.clone()));
+        }
         env.spawn(Queue::Request, keep_time(runtime.0.clone()));
         env.spawn(Queue::Request, keep_term(runtime.0.clone()));
         runtime
@@ -362,10 +364,6 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// Loads the machine, and sets it up.
 async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
-    if !inner.replaying.get() {
-        // It was resumed.
-        return;
-    }
     let begun = inner.env.now();
     let replayed = inner.replay().await;
     // A failure here is retried before the next request.

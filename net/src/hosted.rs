@@ -17,7 +17,7 @@ use coordinator::group::partition_of;
 use coordinator::image::delta::Delta;
 use coordinator::journal::Journal;
 use coordinator::machine::{Footprint, Machine};
-use coordinator::runtime::Runtime;
+use coordinator::runtime::{Runtime, Suspended};
 use coordinator::transaction::Transactions;
 use engine::env::Queue;
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
@@ -162,6 +162,17 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
     /// Called when a partition has its role. For a partition of the internal topic, loads the
     /// machine when this broker's leader epoch begins, and drops it when the epoch ends.
     pub fn look(&self, shard: &Shard<E>, id: TopicPartition, partition: &Partition<E>) {
+        self.start(shard, id, partition, None);
+    }
+
+    /// The same, but a machine that has come from another shard goes on with its `state`.
+    fn start(
+        &self,
+        shard: &Shard<E>,
+        id: TopicPartition,
+        partition: &Partition<E>,
+        state: Option<Suspended<M>>,
+    ) {
         let image = shard.image();
         if image.topic_by_id(id.topic).is_none_or(|topic| &*topic.name != M::TOPIC) {
             return;
@@ -175,8 +186,9 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
             return;
         }
         let journal = Journal::new(partition.clone()).with_loads(shard.options().loads.clone());
-        let runtime = <M as Hosted<E>>::begin(shard, id, journal.clone());
+        let runtime = <M as Hosted<E>>::begin(shard, id, journal.clone().resumed(state.is_some()));
         self.machines.borrow_mut().insert(id, Running { journal, runtime: runtime.clone() });
+        state.into_iter().for_each(|state| runtime.resume(state));
         let (its, partition) = (shard.clone(), partition.clone());
         shard.env().spawn(Queue::Background, async move {
             if !runtime.ends_damaged().await {

@@ -159,7 +159,7 @@ impl System {
     /// Its active shards, and its moves so far.
     fn shards(&mut self) -> Result<(f64, f64), PerfError> {
         let mut client = self.broker.connect()?;
-        let health = client.call(&DescribeHealthRequest::default())?;
+        let health = client.call_in(&DescribeHealthRequest::default(), 0)?;
         Ok((health.active_shards.into(), health.shard_moves as f64))
     }
 

@@ -1,10 +1,10 @@
 //! Lets a machine go on in another runtime of the same leadership, without a load. So it keeps its soft state: sessions,
 //! timers, and rebalances that are under way.
 
-use engine::env::Env;
+use engine::env::{Env, Queue};
 use engine::ids::{LeaderEpoch, Offset};
 
-use super::{RequestError, Runtime};
+use super::{RequestError, Runtime, load};
 use crate::machine::Machine;
 
 /// The state of a machine between two runtimes.
@@ -39,15 +39,21 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         Suspended { epoch: self.epoch(), applied: inner.applied.get(), hard, soft, next_token }
     }
 
-    /// Gives a runtime that state in the turn in which it was made. It loads as usual if the log has gone on meanwhile.
+    /// Gives that state to a new runtime of a [resumed](crate::journal::Journal::resumed) journal. It loads as usual if the
+    /// log has gone on meanwhile.
     pub fn resume(&self, state: Suspended<M>) {
         let inner = &self.0;
-        assert!(self.is_loading() && inner.replays.value() == 0, "it has not begun");
-        if (state.epoch, state.applied) == (self.epoch(), inner.journal.end()) {
-            inner.hard.replace(state.hard);
-            inner.applied.set(state.applied);
-            inner.driver.put_soft(state.soft, state.next_token);
-            inner.replaying.set(false);
+        assert!(inner.journal.is_resumed && inner.replays.value() == 0, "it has not begun");
+        if (state.epoch, state.applied) != (self.epoch(), inner.journal.end())
+            || inner.driver.has_ended()
+        {
+            return inner.env.spawn(Queue::Request, load(inner.clone()));
         }
+        inner.hard.replace(state.hard);
+        inner.applied.set(state.applied);
+        inner.driver.put_soft(state.soft, state.next_token);
+        inner.replaying.set(false);
+        inner.replays.raise(1);
+        inner.driver.wake();
     }
 }

@@ -65,6 +65,5 @@ pub(crate) fn unpack<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, packed: Pa
 fn resume<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>, id: TopicPartition, state: Suspended<M>) {
     let (host, Some(partition)) = (M::host(shard), shard.opened(id)) else { return };
     assert!(host.machine(id).is_none(), "no machine begins while its partition is leaving");
-    host.look(shard, id, &partition);
-    host.machine(id).into_iter().zip([state]).for_each(|(machine, state)| machine.resume(state));
+    host.start(shard, id, &partition, Some(state));
 }

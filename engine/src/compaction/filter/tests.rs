@@ -6,7 +6,7 @@ use super::*;
 use crate::batch::{
     BatchBuilder, Codec, Marker, NewRecord, Producer, Sequence, Stamp, check_trusted, stamp,
 };
-use crate::ids::LeaderEpoch;
+use crate::ids::{LeaderEpoch, ProducerEpoch};
 use crate::segment::markers::Ended;
 
 const NOW: i64 = 10_000;
