@@ -201,7 +201,8 @@ impl<E: NetEnv> Scaler<E> {
         if below(2) == 0 {
             return None;
         }
-        let width = if below(3) == 0 { 1 + below(self.shard.count) } else { self.layout.width };
+        let stays = self.layout.width > 1 && below(3) > 0;
+        let width = if stays { self.layout.width } else { 1 + below(self.shard.count) };
         let chosen = self.replicas().into_iter().filter(|_| below(2) == 0);
         self.misplaced.values_mut().for_each(|it| it.failures = it.failures.min(2));
         Some(Layout { width, apart: chosen.map(|id| (id, below(width))).collect() })
