@@ -47,7 +47,7 @@ struct System {
     name: String,
     /// Ends before its directory goes.
     broker: Broker,
-    _launcher: Launcher,
+    launcher: Launcher,
     /// The wide topic, and that of two partitions.
     topics: [Topic; 2],
 }
@@ -74,7 +74,8 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     let systems = [(shards, "fixed"), (shards, "auto"), (1, "fixed")].map(start);
     let mut systems = systems.into_iter().collect::<Result<Vec<_>, _>>()?;
     let pids = Vec::from_iter(systems.iter().map(|it| it.broker.pid()));
-    let report = Report::begin(&std::env::temp_dir(), &pids);
+    let data = systems[0].launcher.data();
+    let report = Report::begin(data.parent().unwrap_or(&data), &pids);
     let progress = progress(2 * args.rounds as usize * systems.len());
     let mut rows = Vec::new();
     for (load, is_skewed) in [("even", false), ("skewed", true)] {
@@ -153,7 +154,7 @@ impl System {
         let topics = [create("perf-wide", args.partitions)?, create("perf-hot", 2)?];
         let name =
             if shards == 1 { "1 shard".into() } else { format!("{shards} shards, {placement}") };
-        Ok(System { name, broker, _launcher: launcher, topics })
+        Ok(System { name, broker, launcher, topics })
     }
 
     /// Its active shards, and its moves so far.

@@ -28,7 +28,9 @@ use crate::broker::partitions::transfer::Detached;
 use crate::broker::routes::{Transfer, Use};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::{hosted, mirror, share};
+use crate::hosted::{on_role, transfer as machines};
+use crate::mirror::transfer as mirrors;
+use crate::share::transfer as windows;
 
 /// The longest wait for the first flush, during which requests go on.
 const PREPARE_MAX: Duration = Duration::from_secs(1);
@@ -54,7 +56,7 @@ struct Packed {
     residents: Residents,
 }
 
-type Residents = (Option<hosted::transfer::Packed>, Vec<share::transfer::Packed>);
+type Residents = (Option<machines::Packed>, Vec<windows::Packed>);
 
 /// The transfers of a step that are still under way, and the fates of the others.
 struct Step<'s, E: NetEnv> {
@@ -212,10 +214,10 @@ async fn prepare<E: NetEnv>(
     // In this order, so that no work stops for a partition that other work keeps here.
     ids.retain(|&id| {
         partitions.may_leave(id)
-            && hosted::transfer::may_leave(shard, id)
-            && share::transfer::may_leave(shard, id)
+            && machines::may_leave(shard, id)
+            && windows::may_leave(shard, id)
             && partitions.wind_down(id)
-            && mirror::transfer::wind_down(shard, id)
+            && mirrors::wind_down(shard, id)
     });
     let late = flush_logs(shard, &ids, until, async |_| ()).await;
     ids.retain(|id| !late.contains(id));
@@ -230,8 +232,8 @@ fn is_at_rest<E: NetEnv>(
 ) -> bool {
     !leased.contains(&id)
         && shard.opened(id).is_none_or(|partition| partition.has_kept_promises())
-        && hosted::transfer::is_at_rest(shard, id)
-        && share::transfer::is_at_rest(shard, id)
+        && machines::is_at_rest(shard, id)
+        && windows::is_at_rest(shard, id)
 }
 
 async fn rest<E: NetEnv>(
@@ -271,7 +273,7 @@ async fn depart<E: NetEnv>(
 ) -> Vec<Packed> {
     let leased = shard.routes.leased();
     let resting = transfers.into_iter().filter(|it| is_at_rest(shard, &leased, it.id));
-    let pack = |id| (hosted::transfer::pack(shard, id), share::transfer::pack(shard, id));
+    let pack = |id| (machines::pack(shard, id), windows::pack(shard, id));
     let mut waiting = Vec::from_iter(resting.map(|transfer| (transfer, pack(transfer.id))));
     let mut packed = Vec::with_capacity(waiting.len());
     // The tasks of its residents need a turn to end.
@@ -305,9 +307,9 @@ async fn arrive<E: NetEnv>(shard: &Shard<E>, all: Vec<Packed>) {
     }
 }
 
-fn unpack<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, (machine, windows): Residents) {
-    machine.into_iter().for_each(|machine| hosted::transfer::unpack(shard, id, machine));
-    windows.into_iter().for_each(|window| share::transfer::unpack(shard, id, window));
+fn unpack<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, (machine, shares): Residents) {
+    machine.into_iter().for_each(|machine| machines::unpack(shard, id, machine));
+    shares.into_iter().for_each(|window| windows::unpack(shard, id, window));
 }
 
 /// Lets all requests go on, by the new routes of the partitions that have `moved`.
@@ -318,8 +320,8 @@ fn finish<E: NetEnv>(shard: &Shard<E>, begun: &[Transfer], moved: &[Transfer]) {
     for &&Transfer { id, .. } in &own {
         shard.partitions().keep(id);
         // A machine that was due meanwhile has not begun.
-        shard.opened(id).inspect(|partition| hosted::on_role(shard, id, partition));
-        mirror::transfer::resume(shard, id);
+        shard.opened(id).inspect(|partition| on_role(shard, id, partition));
+        mirrors::resume(shard, id);
     }
     if !own.is_empty() {
         shard.fit();
