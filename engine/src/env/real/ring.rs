@@ -7,11 +7,12 @@
 #![allow(unsafe_code)]
 
 use std::any::Any;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::Future;
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::pin::Pin;
+use std::sync::atomic::{Ordering, fence};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,7 @@ use io_uring::types::{SubmitArgs, Timespec};
 use io_uring::{IoUring, opcode, squeue};
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, ppoll};
+use nix::sys::eventfd::{EfdFlags, EventFd};
 
 mod entrance;
 mod files;
@@ -40,7 +42,7 @@ const WORKERS_MIN: u32 = 32;
 const HAS_NO_IOWAIT: u32 = 1 << 17;
 const NO_IOWAIT: u32 = 1 << 7;
 /// Without them, a sleep in the ring counts as waiting for a disk. So after a sleep of this length the next
-/// one is a `ppoll`, which takes two more system calls.
+/// one is a `ppoll`, which takes three more system calls.
 const IOWAIT_MAX: Duration = Duration::from_millis(2);
 /// The `user_data` of entries whose completion has no reader.
 const UNOBSERVED: u64 = u64::MAX;
@@ -59,6 +61,8 @@ pub struct Ring {
     can_poll_first: bool,
     /// The last sleep took at least [`IOWAIT_MAX`].
     is_quiet: Cell<bool>,
+    /// Ends a `ppoll`. On some kernels deferred work does not wake those that poll the ring itself.
+    event: OnceCell<Option<EventFd>>,
     /// The queued [posts](Ring::post) whose completions do not end the next sleep.
     posts: Cell<u32>,
 }
@@ -108,6 +112,7 @@ impl Ring {
             has_no_iowait: features & HAS_NO_IOWAIT != 0,
             can_poll_first,
             is_quiet: Cell::new(true),
+            event: OnceCell::new(),
             posts: Cell::new(0),
             entrance: Entrance::new(uring.as_raw_fd()),
             uring: uring.into(),
@@ -216,14 +221,33 @@ impl Ring {
     }
 
     fn sleep_in_poll(&self, timeout: Option<Duration>) -> io::Result<usize> {
+        let Some(event) = self.event.get_or_init(|| self.register_event()) else {
+            return self.submit_and_wait_for(timeout.unwrap_or(IOWAIT_MAX).min(IOWAIT_MAX));
+        };
         self.submit_and_poll()?;
         if !self.uring.borrow_mut().completion().is_empty() {
             return Ok(0);
         }
         // SAFETY: the ring outlives the borrow.
         let ring = unsafe { BorrowedFd::borrow_raw(self.uring.borrow().as_raw_fd()) };
-        ppoll(&mut [PollFd::new(ring, PollFlags::POLLIN)], timeout.map(Into::into), None)?;
+        // The ring's descriptor shows the work that was deferred before this, and the event all later work.
+        self.uring.borrow_mut().completion().enable_eventfd();
+        fence(Ordering::SeqCst);
+        let mut both = [ring, event.as_fd()].map(|it| PollFd::new(it, PollFlags::POLLIN));
+        let polled = ppoll(&mut both, timeout.map(Into::into), None);
+        self.uring.borrow_mut().completion().disable_eventfd();
+        if both[1].any() == Some(true) {
+            event.read()?;
+        }
+        polled?;
         self.submit_and_poll()
+    }
+
+    fn register_event(&self) -> Option<EventFd> {
+        let event = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK).ok()?;
+        let mut uring = self.uring.borrow_mut();
+        uring.completion().disable_eventfd();
+        uring.submitter().register_eventfd(event.as_raw_fd()).ok().map(|()| event)
     }
 
     fn submit_and_wait_for(&self, timeout: Duration) -> io::Result<usize> {
@@ -348,7 +372,6 @@ mod tests {
 
     #[test]
     fn a_completion_ends_each_kind_of_sleep() {
-        use nix::sys::eventfd::EventFd;
         let mut ring = Ring::new().unwrap();
         for (has_no_iowait, is_quiet) in [(ring.has_no_iowait, true), (false, true), (false, false)]
         {
