@@ -90,6 +90,7 @@ async fn run<E: NetEnv>(shard: Shard<E>, name: String) {
         shard.env().spawn(Queue::Replication, source.clone().report());
         source.supervise().await;
     }
+    transfer::forget_lost(&shard);
     shard.options().metrics.links.forget(&name);
     shard.state::<Running>().0.borrow_mut().remove(&name);
 }
@@ -142,7 +143,11 @@ impl<E: NetEnv> Source<E> {
         let mut all = self.shared().progress();
         for (id, entry) in entries {
             entry.stop();
-            all.remove(&id);
+            if is_leaving(&self.shard, id) && entry.mirroring.is_current() {
+                self.shared().on_leaving(id, entry.mirroring.partition().epoch());
+            } else {
+                all.remove(&id);
+            }
         }
     }
 
@@ -193,7 +198,12 @@ impl<E: NetEnv> Source<E> {
                     Some(_) => old.remove(&id),
                     None => (self.shard.opened(id).and_then(|it| it.mirroring()))
                         .filter(|it| it.is_current())
-                        .map(|it| Rc::new(Entry::new(id, topic.name.clone(), mirror.source, it))),
+                        .map(|it| {
+                            let progress = self.shared().on_arrival(id, it.partition().epoch());
+                            let (name, progress) =
+                                (topic.name.clone(), progress.unwrap_or_default());
+                            Rc::new(Entry::new(id, name, mirror.source, it, progress))
+                        }),
                 };
                 let epoch = entry.as_ref().map(|it| it.mirroring.partition().epoch());
                 is_complete &= epoch == Some(known.leader_epoch);
@@ -206,6 +216,7 @@ impl<E: NetEnv> Source<E> {
         known.borrow_mut().extend(entries.iter().map(|(id, entry)| (*id, Rc::downgrade(entry))));
         self.entries.replace(entries);
         self.retire(old);
+        transfer::forget_lost(&self.shard);
         self.publish(self.entries.borrow().values());
         self.notify();
         Some(is_complete)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use engine::ids::TopicPartition;
+use engine::ids::{LeaderEpoch, TopicPartition};
 use engine::time::Instant;
 use security::allowlist::Allowlist;
 
@@ -81,6 +81,8 @@ struct Rounds {
 #[derive(Debug, Default)]
 pub struct Links {
     progress: Mutex<BTreeMap<TopicPartition, Progress>>,
+    /// The partitions whose progress waits for their next shard, each with the leader epoch in which it holds.
+    moving: Mutex<BTreeMap<TopicPartition, LeaderEpoch>>,
     traffic: Mutex<BTreeMap<String, Traffic>>,
     reports: Mutex<BTreeMap<String, Report>>,
     rounds: Mutex<BTreeMap<String, Rounds>>,
@@ -99,6 +101,25 @@ impl Links {
     /// The mirror partitions that this broker leads. Shards wait while this is held.
     pub fn progress(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Progress>> {
         lock(&self.progress)
+    }
+
+    /// Keeps the progress of a partition that no shard copies while it moves.
+    pub(crate) fn on_leaving(&self, id: TopicPartition, epoch: LeaderEpoch) {
+        lock(&self.moving).insert(id, epoch);
+    }
+
+    /// That progress, if it still holds.
+    pub(crate) fn on_arrival(&self, id: TopicPartition, epoch: LeaderEpoch) -> Option<Progress> {
+        let left_in = lock(&self.moving).remove(&id)?;
+        self.progress().get(&id).filter(|_| left_in == epoch).cloned()
+    }
+
+    /// Drops it for the partitions that will not arrive.
+    pub(crate) fn forget_moving(&self, is_over: impl Fn(TopicPartition, LeaderEpoch) -> bool) {
+        let (mut progress, mut moving) = (self.progress(), lock(&self.moving));
+        for (id, _) in moving.extract_if(.., |id, epoch| is_over(*id, *epoch)) {
+            progress.remove(&id);
+        }
     }
 
     /// The reports by link. There are none unless this broker serves the links.

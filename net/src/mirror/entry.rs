@@ -58,22 +58,25 @@ struct State {
 }
 
 impl<E: NetEnv> Entry<E> {
+    /// `progress` is that which it has made on another shard.
     pub fn new(
         id: TopicPartition,
         topic: Arc<str>,
         source: TopicId,
         mirroring: Mirroring<E>,
+        progress: Progress,
     ) -> Self {
-        let (leader, served, state) = Default::default();
+        let (leader, served) = Default::default();
+        let state = RefCell::new(State { progress, ..State::default() });
         Entry { id, topic, source, mirroring, leader, served, state }
     }
 
     pub fn configure(&self, link: &Link, mirror: &Mirror) {
         let accepts_gaps = link.accepts_gaps || mirror.accepts_gaps;
         let rules = Rules { keeps_deleted: link.keeps_deleted, accepts_gaps };
-        self.mirroring.configure(rules, Timestamp(mirror.synced_ms));
-        self.mirroring.set_first_copy(mirror.is_in_first_copy());
         let mut state = self.state.borrow_mut();
+        self.mirroring.configure(rules, Timestamp(mirror.synced_ms.max(state.progress.synced_ms)));
+        self.mirroring.set_first_copy(mirror.is_in_first_copy());
         if std::mem::replace(&mut state.version, mirror.version) != mirror.version {
             (state.failure, state.errors, state.retry_at) = (None, 0, None);
         }

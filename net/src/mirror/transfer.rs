@@ -1,4 +1,5 @@
-//! Stops the copying of a partition that is to move to another shard. It begins anew there, as in a new leader epoch.
+//! Stops the copying of a partition that is to move to another shard. It begins anew there, as in a new leader epoch, and
+//! only its progress goes along.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -54,4 +55,13 @@ pub(crate) fn resume<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) {
         paused.borrow_mut().remove(&id);
         changes.raise(changes.value() + 1);
     }
+}
+
+/// Forgets the progress of partitions that have lost their leader or their link while they moved.
+pub(super) fn forget_lost<E: NetEnv>(shard: &Shard<E>) {
+    let image = shard.image();
+    shard.options().metrics.links.forget_moving(|id, epoch| {
+        image.cluster().links().read_only(id.topic).is_none()
+            || image.partition(id.topic, id.partition).is_none_or(|it| it.leader_epoch > epoch)
+    });
 }
