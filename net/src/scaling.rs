@@ -205,6 +205,6 @@ impl<E: NetEnv> Scaler<E> {
         let width = if stays { self.layout.width } else { 1 + below(self.shard.count) };
         let chosen = self.replicas().into_iter().filter(|_| below(2) == 0);
         self.misplaced.values_mut().for_each(|it| it.failures = it.failures.min(2));
-        Some(Layout { width, apart: chosen.map(|id| (id, below(width))).collect() })
+        Some(Layout { apart: chosen.map(|id| (id, below(width))).collect(), ..Layout::even(width) })
     }
 }

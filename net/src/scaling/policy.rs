@@ -23,7 +23,7 @@ mod plan;
 mod tests;
 mod trend;
 
-use plan::Plan;
+use plan::{Demand, Plan};
 use trend::Trend;
 
 /// A partition with this load is placed by itself.
@@ -109,7 +109,7 @@ impl Policy {
             has_shed: false,
         };
         let width = policy.width_for(replicas, STARTING_REPLICAS_MAX);
-        policy.adopt(Layout { width, apart: BTreeMap::new() }, now);
+        policy.adopt(Layout::even(width), now);
         policy
     }
 
@@ -138,7 +138,9 @@ impl Policy {
         self.has_shed &= shards.iter().any(|shard| shard.load > COOL);
         let least = self.width_for(replicas, REPLICAS_MAX);
         if least > self.layout.width {
-            return Some(self.arrange(Plan::new(least, shards, false), now));
+            return Some(
+                self.arrange(self.demand(shards, false).plan(least, WARM, plan::SLACK), now),
+            );
         }
         let relief = (!hot.is_empty()).then(|| self.relieve(now, shards, &hot, &limits)).flatten();
         relief.or_else(|| self.narrow(now, shards, replicas, &limits))
@@ -147,6 +149,10 @@ impl Policy {
     fn width_for(&self, replicas: usize, each_max: usize) -> usize {
         let most = *self.widths.last().expect("there is a shard");
         self.widths.iter().copied().find(|width| replicas <= width * each_max).unwrap_or(most)
+    }
+
+    fn demand(&self, shards: &[ShardLoad], guesses: bool) -> Demand {
+        Demand::new(shards, self.layout.spread, guesses)
     }
 
     fn follow_trends(&mut self, now: Instant, shards: &[ShardLoad]) {
@@ -168,9 +174,9 @@ impl Policy {
         hot: &[usize],
         limits: &Thresholds,
     ) -> Option<Step> {
-        let width = self.layout.width;
-        let mut plans =
-            self.widths.iter().filter(|it| **it >= width).map(|it| Plan::new(*it, shards, true));
+        let (width, demand) = (self.layout.width, self.demand(shards, true));
+        let widths = self.widths.iter().filter(|it| **it >= width);
+        let mut plans = widths.map(|it| demand.plan(*it, WARM, plan::SLACK));
         let mut plan = plans.next().expect("the present width is among them");
         while !plan.fits(WARM, plan::SLACK)
             && let Some(wider) = plans.next()
@@ -178,7 +184,7 @@ impl Policy {
             plan = wider;
         }
         drop(plans);
-        if plan.relief(hot) >= limits.gain {
+        if demand.relief(&plan, hot) >= limits.gain {
             return Some(self.arrange(plan, now));
         }
         let by_load =
@@ -192,7 +198,7 @@ impl Policy {
         }
         let wider = self.widths.iter().copied().find(|it| *it > width)?;
         self.has_shed = true;
-        Some(self.arrange(Plan::new(wider, shards, false), now))
+        Some(self.arrange(self.demand(shards, false).plan(wider, WARM, plan::SLACK), now))
     }
 
     fn narrow(
@@ -205,8 +211,9 @@ impl Policy {
         // A partition that fills a core needs no more than that core, unless its connections have had to leave it.
         let slack = if self.has_shed { 0.0 } else { plan::SLACK / 2.0 };
         let (least, mut chosen) = (self.width_for(replicas, REPLICAS_MAX / 4 * 3), None);
+        let demand = self.demand(shards, false);
         for (&width, (was, last)) in self.too_narrow.range_mut(least..) {
-            let plan = Plan::new(width, shards, false);
+            let plan = demand.plan(width, limits.cool, slack);
             let is_too_narrow = !plan.fits(limits.cool, slack);
             if std::mem::replace(was, is_too_narrow) && is_too_narrow {
                 *last = now;
@@ -232,7 +239,7 @@ impl Policy {
             self.alert_until = now.after(self.hold + ALERT_BEYOND_HOLD);
         } else if layout.width < before {
             self.narrowed_at = Some(now);
-        } else if self.layout.apart.len() < APART_LEN_MAX {
+        } else if layout.spread == self.layout.spread && self.layout.apart.len() < APART_LEN_MAX {
             let heavy = std::mem::replace(&mut layout.apart, self.layout.apart.clone());
             layout.apart.extend(heavy);
         }

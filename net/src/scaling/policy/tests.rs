@@ -196,6 +196,15 @@ fn two_hot_partitions_on_one_shard_are_parted_and_a_single_one_is_left_alone() {
 }
 
 #[test]
+fn a_hot_partition_leaves_the_light_ones_together() {
+    let (mut model, mut load) = (Model::new(0, 64), even(100, 0.25));
+    load[7] = 0.9;
+    model.run(60.0, &load);
+    let layout = model.policy.layout();
+    assert_eq!((layout.width, layout.spread, layout.owners()(id(7))), (2, 1, 1));
+}
+
+#[test]
 fn the_readers_of_one_partition_spread_and_stay() {
     let mut model = Model::new(0, 64);
     model.readers = vec![(0.1, 0); 40];
