@@ -10,6 +10,7 @@ import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from urllib.request import urlopen
 
 import mirrors as m
 from mirrors import ck, ok
@@ -172,6 +173,25 @@ def trial_producer_ids(old: Cluster, new: Cluster) -> None:
     ok("two clusters give their first producers different ids, so one that survives a failover keeps its own")
 
 
+def trial_moves(old: Cluster, new: Cluster) -> None:
+    m.create(old.bootstrap, "orders", 8)
+    m.write(m.producer(old.bootstrap), "orders", range(100))
+    link(old, new)
+    new.run("link", "status", "old", "--wait")
+
+    def moves() -> float:
+        with urlopen(f"{new[1].http}/metrics", timeout=60) as page:
+            return sum(float(line.split()[1]) for line in page if line.startswith(b"ringbolt_shard_moves_total"))
+
+    synced, enough, deadline = 0, moves() + 16, time.time() + 120
+    while moves() < enough:
+        mirror, = m.status(new)["mirrors"]
+        before, synced = synced, min((it["synced_ms"] for it in mirror["partitions"]), default=0)
+        assert (mirror["lag"], mirror["reason"]) == (0, None) and synced >= before, mirror
+        assert time.time() < deadline, "too few partitions have moved"
+    ok("a mirror keeps its leader, its lag and its time while it moves between shards")
+
+
 TRIALS: dict[str, tuple[Callable[[Cluster, Cluster], None], dict[str, Any], dict[str, Any]]] = {
     "groups": (trial_groups, {}, {}),
     "left_behind": (trial_left_behind, {}, {}),
@@ -179,6 +199,7 @@ TRIALS: dict[str, tuple[Callable[[Cluster, Cluster], None], dict[str, Any], dict
     "retention": (trial_retention, {}, QUICK_RETENTION),
     "defaults": (trial_defaults, {"log.message.timestamp.after.max.ms": 2**63 - 1, "log.segment.bytes": 5_000_000}, {}),
     "producer_ids": (trial_producer_ids, OWNERS, OWNERS),
+    "moves": (trial_moves, {}, {"shards": 3, "shards.placement": "random"}),
 }
 
 
