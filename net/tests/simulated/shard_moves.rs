@@ -218,7 +218,10 @@ fn clients_see_no_error_no_reordering_and_no_rebalance() {
 
 #[test]
 fn mutants_are_caught() {
-    let run = |seed, mutant| engine::mutants::with(mutant, || seeds::attempt(|| Ok(run(seed))));
+    let run = |seed, mutant| {
+        engine::mutants::with(mutant, || run(seed));
+        Ok::<(), String>(())
+    };
     let how = seeds::catch(TransferMutant::LeaseStaysBehind, run);
     assert!(how.contains("InOrderAndWithoutError"), "{how}");
 }
