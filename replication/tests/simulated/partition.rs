@@ -418,8 +418,9 @@ fn no_batch_passes_a_refused_one() {
             let base_sequence = Sequence::from_wire(sequence);
             let producer = Producer { base_sequence, ..OLD_CLIENT };
             partition.admits_from(Some(producer), Acks::Leader)?;
-            let mut builder = BatchBuilder::new(1_000).producer(producer);
-            builder.push(&NewRecord::default()).unwrap();
+            let mut builder = BatchBuilder::new(10_000).producer(producer);
+            // Each batch needs another block of the volume.
+            builder.push(&NewRecord { value: Some(&[0; 4 << 10]), ..Default::default() }).unwrap();
             let bytes = builder.build().unwrap();
             let ticket = partition.append(&check_trusted(&bytes).unwrap(), Acks::Leader)?;
             Ok(ticket.appended.base.value())
