@@ -73,12 +73,12 @@ pub enum Cause {
     Unreachable,
     /// The server refuses the request for another reason.
     Refused,
-    /// This broker's settings forbid changes to the bucket.
-    ReadOnly,
     /// An object does not exist.
     Missing,
     /// An object has other bytes than were written.
     Damaged,
+    /// This broker's settings forbid changes to the bucket.
+    ReadOnly,
 }
 
 impl Cause {
@@ -89,9 +89,9 @@ impl Cause {
         Cause::Throttled,
         Cause::Unreachable,
         Cause::Refused,
-        Cause::ReadOnly,
         Cause::Missing,
         Cause::Damaged,
+        Cause::ReadOnly,
     ];
 
     /// Its name in findings and metrics.
