@@ -204,6 +204,11 @@ impl Disk {
         self.0.failed.borrow().clone()
     }
 
+    /// The same as an error.
+    pub(crate) fn ensure_sound(&self) -> io::Result<()> {
+        self.failed().map_or(Ok(()), |why| Err(io::Error::other(why)))
+    }
+
     /// Whether something has failed.
     pub fn has_failed(&self) -> bool {
         self.0.failure.value() > 0

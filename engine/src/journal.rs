@@ -24,11 +24,12 @@
 //! Source: the journal of Apache BookKeeper, and the write-ahead logs of databases.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use derive_where::derive_where;
 use futures_lite::future;
 
 use crate::backlog::Backlog;
@@ -93,18 +94,11 @@ impl Default for Limits {
 }
 
 /// The journal of one shard. Cloning shares it.
+#[derive_where(Clone)]
 pub struct Journal<E: Env>(Rc<Inner<E>>);
 
-impl<E: Env> Clone for Journal<E> {
-    fn clone(&self) -> Self {
-        Journal(self.0.clone())
-    }
-}
-
 struct Inner<E: Env> {
-    env: E,
     disk: Disk,
-    data: PathBuf,
     limits: Limits,
     header: Rc<HeaderFile<E>>,
     /// By [`Kind`].
@@ -163,9 +157,7 @@ impl<E: Env> Journal<E> {
         assert!(limits.part_bytes.is_multiple_of(BLOCK_ALIGN as u64) && limits.part_bytes > 0);
         let header = Rc::new(HeaderFile::new(env, data, index, limits.mutant));
         Journal(Rc::new(Inner {
-            env: env.clone(),
             disk: disk.clone(),
-            data: data.to_owned(),
             limits,
             wals: Kind::BOTH.map(|kind| Wal::new(kind, disk, &header, backlog, limits, &sizes)),
             header,
@@ -177,13 +169,13 @@ impl<E: Env> Journal<E> {
     /// Creates its files, where no earlier journal is left. After an error this may be called again. It does nothing
     /// once the journal is closed.
     pub(crate) async fn start(&self) -> io::Result<()> {
-        let Inner { env, data, header, wals, turns, .. } = &*self.0;
+        let Inner { header, wals, turns, .. } = &*self.0;
         let _turn = turns.take().await;
         if self.wal(Kind::Synced).is_closing.get() {
             return Ok(());
         }
-        env.create_dir(data).await?;
-        env.add_volume(data).await?;
+        header.env.create_dir(&header.data).await?;
+        header.env.add_volume(&header.data).await?;
         header.create().await?;
         for wal in wals {
             parts::create_first(wal).await?;
@@ -211,12 +203,12 @@ impl<E: Env> Journal<E> {
     /// Whether there will be no room soon. A writer that also serves other devices then leaves this
     /// one's batches for later, and does not wait.
     pub fn is_stalled(&self) -> bool {
-        self.0.backlog.is_stalled(self.0.env.now())
+        self.0.backlog.is_stalled(self.0.header.env.now())
     }
 
     /// Waits for [`Journal::room`], or until the journal [is stalled](Journal::is_stalled).
     pub async fn room_unless_stalled(&self) {
-        future::or(self.room(), self.0.backlog.stalled(&self.0.env)).await;
+        future::or(self.room(), self.0.backlog.stalled(&self.0.header.env)).await;
     }
 
     /// Waits while they are above twice the limit. Only writers that do not wait for room bring that about.
@@ -226,7 +218,7 @@ impl<E: Env> Journal<E> {
 
     /// Its environment, and the backlog that counts its frames.
     pub(crate) fn surroundings(&self) -> (&E, &Rc<Backlog>) {
-        (&self.0.env, &self.0.backlog)
+        (&self.0.header.env, &self.0.backlog)
     }
 
     /// About the bytes of a recent synced write.
@@ -271,7 +263,7 @@ impl<E: Env> Journal<E> {
 
     /// The journal's name for the log in `dir`, if that is in the data directory.
     pub(crate) fn name_of(&self, dir: &Path) -> Option<Rc<str>> {
-        Some(dir.strip_prefix(&self.0.data).ok()?.to_str()?.into())
+        Some(dir.strip_prefix(&self.0.header.data).ok()?.to_str()?.into())
     }
 
     /// Most bytes of batches in one entry of this log.

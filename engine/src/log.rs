@@ -29,6 +29,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
+use derive_where::derive_where;
+
 use crate::batch::{Checked, Stamp, TimestampType};
 use crate::config::LogConfig;
 use crate::disk::Promise;
@@ -262,13 +264,8 @@ impl<E: Env> Shared<E> {
 }
 
 /// A partition log. Cloning shares it; it lives on one shard.
+#[derive_where(Clone)]
 pub struct Log<E: Env>(pub(crate) Rc<Inner<E>>);
-
-impl<E: Env> Clone for Log<E> {
-    fn clone(&self) -> Self {
-        Log(self.0.clone())
-    }
-}
 
 pub(crate) struct Inner<E: Env> {
     pub env: E,

@@ -44,29 +44,15 @@ impl Position {
 /// The end of a log at one moment. A journal or a flush reports it when the log has come so far.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mark {
-    end: Offset,
-    position: Position,
-    truncations: u64,
+    pub end: Offset,
+    pub position: Position,
     /// The base offset of the segment that was active.
-    segment: Offset,
-}
-
-impl Mark {
-    pub fn end(self) -> Offset {
-        self.end
-    }
-
-    pub fn position(self) -> Position {
-        self.position
-    }
-
-    pub fn segment(self) -> Offset {
-        self.segment
-    }
+    pub segment: Offset,
+    truncations: u64,
 }
 
 /// The marks of one log. All offsets are exclusive ends.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     offsets: Offsets,
     appended: Position,
@@ -90,7 +76,7 @@ pub(crate) struct Progress {
 }
 
 /// The marks that a truncation resets.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Offsets {
     end: Offset,
     written: Offset,
@@ -127,21 +113,8 @@ impl Offsets {
 impl Progress {
     /// The progress of a log that is entirely on the device, and whose `active` segment has this base offset.
     pub fn new(end: Offset, active: Offset, is_mutated: bool) -> Progress {
-        let zero = Position::default();
-        let progress = Progress {
-            offsets: Offsets::durable(end, active),
-            appended: zero,
-            requested: zero,
-            stored: zero,
-            flushed: zero,
-            reported: zero,
-            bypassed: zero,
-            flush_wanted: zero,
-            refused: zero,
-            truncations: 0,
-            has_ended: false,
-            is_mutated,
-        };
+        let offsets = Offsets::durable(end, active);
+        let progress = Progress { offsets, is_mutated, ..Progress::default() };
         progress.assert_order();
         progress
     }

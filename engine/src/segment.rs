@@ -10,6 +10,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use derive_where::derive_where;
+
 use crate::env::{Env, File, Gone, Open, Slice};
 use crate::ids::Offset;
 use crate::time::Timestamp;
@@ -65,6 +67,7 @@ impl SectorStart {
 }
 
 /// One segment. Shared by the log and readers in flight.
+#[derive_where(Default)]
 pub(crate) struct Segment<E: Env> {
     pub base: Offset,
     /// Opened on first use; `None` again when it was idle.
@@ -128,41 +131,11 @@ pub(crate) struct Segment<E: Env> {
 impl<E: Env> Segment<E> {
     /// A segment with so many bytes.
     pub fn new(base: Offset, size: u64) -> Rc<Segment<E>> {
-        Rc::new(Segment {
-            base,
-            file: RefCell::new(None),
-            output: RefCell::new(None),
-            has_had_output: Cell::new(false),
-            allocated: Cell::new(0),
-            wants_trim: Cell::new(false),
-            prefetched: Cell::new(0),
-            is_uncreated: Cell::new(false),
-            tail: RefCell::default(),
-            size: Cell::new(size),
-            dirty: Cell::new(false),
-            unjournaled: RefCell::default(),
-            finished: Cell::new(false),
-            index: RefCell::new(None),
-            indexed: Cell::new(0),
-            gaps: RefCell::new(match size {
-                0 => KnownGaps::InMemory(OffsetGaps::default()),
-                _ => KnownGaps::Unloaded,
-            }),
-            is_patching: Cell::new(false),
-            failed_reads: Cell::new(0),
-            index_turns: OnceCell::new(),
-            indexing: Cell::new(false),
-            is_saving: Cell::new(false),
-            max_timestamp: Cell::new(None),
-            latest: Cell::new((0, None)),
-            first_timestamp: Cell::new(None),
-            begun: Cell::new(None),
-            small: Cell::new(None),
-            gone: Gone::default(),
-            checked: CheckedRanges::default(),
-            replaced: Cell::new(false),
-            touched: Cell::new(false),
-        })
+        let gaps = match size {
+            0 => KnownGaps::InMemory(OffsetGaps::default()),
+            _ => KnownGaps::Unloaded,
+        };
+        Rc::new(Segment { base, size: size.into(), gaps: gaps.into(), ..Segment::default() })
     }
 
     /// Its first batch has this largest timestamp, and is appended or found at `now`.

@@ -8,6 +8,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use derive_where::derive_where;
+
 use crate::backlog::Backlog;
 use crate::cache::Cache;
 use crate::config::LogConfig;
@@ -60,13 +62,8 @@ const UNWRITABLE: [io::ErrorKind; 3] = [
 /// ```
 ///
 /// A record that was synced is there at the next [`Store::open`], however the program has ended.
+#[derive_where(Clone)]
 pub struct Store<E: Env = RealEnv>(Rc<Inner<E>>);
-
-impl<E: Env> Clone for Store<E> {
-    fn clone(&self) -> Self {
-        Store(self.0.clone())
-    }
-}
 
 struct Inner<E: Env> {
     env: E,

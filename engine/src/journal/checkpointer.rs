@@ -31,9 +31,7 @@ const FLUSHED_APART_MAX: usize = 16;
 /// Frees parts until the journal is closed and has no live one.
 pub(super) async fn run<E: Env>(wal: &Wal<E>) -> io::Result<()> {
     loop {
-        if let Some(why) = wal.disk.failed() {
-            return Err(io::Error::other(why));
-        }
+        wal.disk.ensure_sound()?;
         let count = due(wal, &wal.parts.borrow());
         if count > 0 {
             free(wal, count).await?;
@@ -100,9 +98,7 @@ async fn free<E: Env>(wal: &Wal<E>, count: usize) -> io::Result<()> {
         Kind::Synced => flush(wal, logs).await?,
         Kind::Buffered => _ = reach_all(&living(&logs), Goal::Written).await,
     }
-    if let Some(why) = wal.disk.failed() {
-        return Err(io::Error::other(why));
-    }
+    wal.disk.ensure_sound()?;
     if !is_active(StoreMutant::ReuseUnannounced) {
         wal.header.advance(wal.kind, live_from).await?;
     }

@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use derive_where::derive_where;
 use futures_lite::future::or;
 
 use super::Registration;
@@ -37,6 +38,7 @@ const ZEROS_BYTES: u64 = 256 << 10;
 /// The parts that an idle journal keeps.
 const PARTS_IDLE: usize = 2;
 
+#[derive_where(Default)]
 pub(super) struct Parts<E: Env> {
     /// Those with frames that a recovery would replay, oldest first.
     pub live: VecDeque<Part<E>>,
@@ -83,18 +85,7 @@ impl<E: Env> Part<E> {
 
 impl<E: Env> Parts<E> {
     pub fn new(count_max: usize) -> Parts<E> {
-        Parts {
-            live: VecDeque::new(),
-            is_open: false,
-            free: VecDeque::new(),
-            count: 0,
-            count_max,
-            is_parked: false,
-            is_cramped: false,
-            is_starved: false,
-            busy_until: Instant::ZERO,
-            created: 0,
-        }
+        Parts { count_max, ..Parts::default() }
     }
 
     pub fn resize(&mut self, count_max: usize, is_parked: bool) {
@@ -132,9 +123,7 @@ pub(super) async fn claim<E: Env>(
     marks: &[(Rc<Registration>, Mark)],
 ) -> io::Result<(Rc<E::File>, u64)> {
     while !make_room(wal, number, len) {
-        if let Some(why) = wal.disk.failed() {
-            return Err(io::Error::other(why));
-        }
+        wal.disk.ensure_sound()?;
         let _ = wal.changed.reach(wal.changed.value() + 1).await;
     }
     let (mut parts, now) = (wal.parts.borrow_mut(), wal.env.now());

@@ -341,7 +341,7 @@ impl<E: Env> Wal<E> {
             false => file.write_at(bytes.clone(), pos).await,
         };
         insist(&self.env, write).await?;
-        self.disk.failed().map_or(Ok(()), |why| Err(io::Error::other(why)))
+        self.disk.ensure_sound()
     }
 
     /// Keeps a frame's memory for another frame, the largest last.

@@ -16,11 +16,9 @@ impl<E: Env> Client for Inner<E> {
     fn has_reached(&self, goal: Goal, mark: Mark) -> bool {
         let progress = &self.state.borrow().progress;
         match goal {
-            Goal::Written => {
-                progress.stored() >= mark.position() || progress.synced() >= mark.end()
-            }
-            Goal::Stored => progress.stored() >= mark.position(),
-            Goal::Flushed => progress.flushed() >= mark.position(),
+            Goal::Written => progress.stored() >= mark.position || progress.synced() >= mark.end,
+            Goal::Stored => progress.stored() >= mark.position,
+            Goal::Flushed => progress.flushed() >= mark.position,
         }
     }
 
@@ -69,7 +67,7 @@ impl<E: Env> Inner<E> {
         async move {
             let is_loose = log.state.borrow().progress.is_loose();
             is_saved
-                || !is_loose && synced.reach(mark.end().value()).await.is_ok()
+                || !is_loose && synced.reach(mark.end.value()).await.is_ok()
                 || log.write_back(mark).await.is_ok()
         }
     }

@@ -55,9 +55,7 @@ impl<E: Env> Inner<E> {
         let permit = self.permit_to_write().await;
         let written = self.write_next().await;
         drop(permit);
-        if let Some(why) = self.shared.disk.failed() {
-            return Err(io::Error::other(why));
-        }
+        self.shared.disk.ensure_sound()?;
         let Err(error) = written else { return Ok(()) };
         let refusal = match Trouble::of(&error) {
             Trouble::Descriptors => AppendError::NoDescriptor,

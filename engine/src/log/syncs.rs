@@ -106,7 +106,7 @@ impl<E: Env> Inner<E> {
     /// Begins to flush everything that was put; the watch reaches the number then, and is closed when
     /// the log ends.
     pub(super) fn flush_soon(&self) -> (Watch, u64) {
-        let put = self.mark().position().value();
+        let put = self.mark().position.value();
         self.start_sync();
         self.hurry_sync();
         (self.flushed(), put)
@@ -140,10 +140,10 @@ impl<E: Env> Inner<E> {
     /// Everything up to a mark is durable in the segments, and so are their names.
     pub(super) fn on_flushed(&self, mark: Mark) {
         self.on_synced(|progress| progress.on_flushed(mark));
-        self.release_bulk(mark.position());
+        self.release_bulk(mark.position);
         let state = self.state.borrow();
         // A flush of the whole volume has not looked at the segment.
-        state.active().dirty.update(|dirty| dirty && mark.position() < state.progress.appended());
+        state.active().dirty.update(|dirty| dirty && mark.position < state.progress.appended());
         state.watches.flushed.raise(state.progress.flushed().value());
     }
 
@@ -175,7 +175,7 @@ impl<E: Env> Inner<E> {
             let old =
                 state.segments.iter().rev().take_while(|s| s.dirty.get() || !s.finished.get());
             (
-                old.filter(|it| it.base <= mark.segment()).cloned().collect::<Vec<_>>(),
+                old.filter(|it| it.base <= mark.segment).cloned().collect::<Vec<_>>(),
                 state.progress.has_rolled(),
             )
         };
@@ -189,7 +189,7 @@ impl<E: Env> Inner<E> {
         // The next step may wait for a descriptor that a log in the line holds until it is flushed.
         drop(permit);
         let ended =
-            Vec::from_iter(segments.into_iter().filter(|segment| segment.base < mark.segment()));
+            Vec::from_iter(segments.into_iter().filter(|segment| segment.base < mark.segment));
         // Now: syncing the names waits for a descriptor, and these files may hold the last ones.
         ended.iter().for_each(|segment| segment.close());
         if rolled {

@@ -78,7 +78,7 @@ impl<E: Env> Log<E> {
             }
         }
         by_journal.into_iter().for_each(|(journal, entries)| journal.flush_soon(entries));
-        let each = logs.iter().map(|log| (log.0.flushed(), log.0.mark().position().value()));
+        let each = logs.iter().map(|log| (log.0.flushed(), log.0.mark().position.value()));
         each.map(|(flushed, position)| async move { _ = flushed.reach(position).await }).collect()
     }
 
@@ -88,18 +88,18 @@ impl<E: Env> Log<E> {
             return;
         };
         if self.0.is_flushed()
-            && registration.forgotten.get() < mark.position()
+            && registration.forgotten.get() < mark.position
             && (is_active(TransferMutant::JournalRemembers)
-                || journal.forget(&registration.name, mark.end()).await.is_ok())
+                || journal.forget(&registration.name, mark.end).await.is_ok())
         {
-            registration.forgotten.set(mark.position());
+            registration.forgotten.set(mark.position);
         }
     }
 
     /// Whether it has taken nothing since it [left the journal](Log::leave_journal).
     pub fn has_left_journal(&self) -> bool {
         let forgotten = self.0.registration.as_ref().map(|it| it.forgotten.get());
-        self.0.is_flushed() && forgotten == Some(self.0.mark().position())
+        self.0.is_flushed() && forgotten == Some(self.0.mark().position)
     }
 
     /// Whether it can be detached now: it has left the journal, and this is its only handle. Each of its tasks has one.

@@ -132,38 +132,29 @@ impl<E: Env> Inner<E> {
 
     /// Waits until no other truncation is running.
     async fn claim(&self) -> Result<Claim<E>, TruncateError> {
-        loop {
-            let rests = {
-                let mut state = self.state.borrow_mut();
-                if state.status != Status::Open {
-                    return Err(TruncateError::Ended);
-                }
-                if !std::mem::replace(&mut state.truncating, true) {
-                    return Ok(Claim(self.strong()));
-                }
-                state.watches.rests.clone()
-            };
-            // This watch is never closed.
-            let _ = rests.reach(rests.value() + 1).await;
+        while self.state.borrow().status == Status::Open {
+            if !std::mem::replace(&mut self.state.borrow_mut().truncating, true) {
+                return Ok(Claim(self.strong()));
+            }
+            self.next_rest().await;
         }
+        Err(TruncateError::Ended)
+    }
+
+    /// Waits until a flush or a truncation finishes.
+    async fn next_rest(&self) {
+        let rests = self.state.borrow().watches.rests.clone();
+        let _ = rests.reach(rests.value() + 1).await;
     }
 
     /// Waits until all appended batches are durable in the segments, the journal has forgotten
     /// them, and no task works on them.
     async fn come_to_rest(&self) -> Result<(), TruncateError> {
         self.flush_files().await?;
-        loop {
-            let rests = {
-                let state = self.state.borrow();
-                state.ensure_at_work()?;
-                if state.syncing.is_none() {
-                    break;
-                }
-                state.watches.rests.clone()
-            };
-            // This watch is never closed.
-            let _ = rests.reach(rests.value() + 1).await;
+        while self.state.borrow().status.is_at_work() && self.state.borrow().syncing.is_some() {
+            self.next_rest().await;
         }
+        self.state.borrow().ensure_at_work()?;
         Ok(self.forget(Offset::MAX).await?)
     }
 
@@ -177,11 +168,8 @@ impl<E: Env> Inner<E> {
     async fn truncate_to(&self, offset: Offset) -> Result<Offset, TruncateError> {
         self.come_to_rest().await?;
         let turn = self.checkpoint_turns.take().await;
-        let (start, end) = {
-            let state = self.state.borrow();
-            state.ensure_at_work()?;
-            (state.start, state.end())
-        };
+        self.state.borrow().ensure_at_work()?;
+        let (start, end) = (self.state.borrow().start, self.state.borrow().end());
         if offset < start {
             return Err(TruncateError::BelowStart { asked: offset, start });
         }

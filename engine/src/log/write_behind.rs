@@ -17,6 +17,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use derive_where::derive_where;
+
 use super::{AppendError, Inner, Log, Shared, State, Writeback, segment_writer};
 use crate::batch::{Checked, Header};
 use crate::disk::{ROOMY_BYTES, blocks_added};
@@ -73,6 +75,7 @@ impl<E: Env> Shared<E> {
 }
 
 /// The work of a log's writer.
+#[derive_where(Default)]
 pub(crate) struct WriteQueue<E: Env> {
     /// The segments that have work for the writer, oldest first.
     pub segments: VecDeque<Rc<Segment<E>>>,
@@ -85,13 +88,6 @@ pub(crate) struct WriteQueue<E: Env> {
     unflushed: VecDeque<(Position, usize)>,
     /// Why the writer is retrying.
     pub refusal: Option<AppendError>,
-}
-
-impl<E: Env> Default for WriteQueue<E> {
-    fn default() -> WriteQueue<E> {
-        let (segments, is_running, ticket, reserved_bytes, unflushed, refusal) = Default::default();
-        WriteQueue { segments, is_running, ticket, reserved_bytes, unflushed, refusal }
-    }
 }
 
 impl<E: Env> WriteQueue<E> {
@@ -248,11 +244,11 @@ impl<E: Env> Inner<E> {
         &self,
         mark: Mark,
     ) -> impl Future<Output = Result<(), Closed>> + use<E> {
-        if self.state.borrow().progress.stored() < mark.position() {
+        if self.state.borrow().progress.stored() < mark.position {
             self.start_writing();
         }
         let stored = self.state.borrow().watches.stored.clone();
-        async move { stored.reach(mark.position().value()).await }
+        async move { stored.reach(mark.position.value()).await }
     }
 
     /// Has the batches appended so far written now. The future waits until their files have them.

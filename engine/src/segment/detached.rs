@@ -40,7 +40,7 @@ impl<E: Env> Segment<E> {
             finished: self.finished.get(),
             index: self.index.take(),
             indexed: self.indexed.get(),
-            gaps: self.gaps.replace(KnownGaps::Unloaded),
+            gaps: self.gaps.take(),
             max_timestamp: self.max_timestamp.get(),
             latest: self.latest.get(),
             first_timestamp: self.first_timestamp.get(),
@@ -52,8 +52,9 @@ impl<E: Env> Segment<E> {
 
 impl DetachedSegment {
     pub fn attach<E: Env>(self) -> Rc<Segment<E>> {
-        let new = Rc::into_inner(Segment::new(self.base, self.size)).expect("it is not shared");
         Rc::new(Segment {
+            base: self.base,
+            size: self.size.into(),
             has_had_output: self.has_had_output.into(),
             allocated: self.allocated.into(),
             unjournaled: self.unjournaled.into(),
@@ -66,7 +67,7 @@ impl DetachedSegment {
             first_timestamp: self.first_timestamp.into(),
             begun: self.begun.into(),
             gone: self.gone,
-            ..new
+            ..Segment::default()
         })
     }
 }

@@ -46,8 +46,10 @@ pub(crate) struct OffsetGaps {
 }
 
 /// A segment's knowledge of its gaps.
+#[derive(Default)]
 pub(crate) enum KnownGaps {
     /// Its index file may have them.
+    #[default]
     Unloaded,
     /// An earlier release wrote it, it was active at a restart, or its index file was lost.
     Unknown,

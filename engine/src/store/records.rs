@@ -2,6 +2,8 @@
 
 use std::io;
 
+use derive_where::derive_where;
+
 use super::StoreError;
 use crate::batch::{self, BatchBuilder, Checked, NewRecord, STORED_BYTES_MAX};
 use crate::config::EngineLimits;
@@ -15,13 +17,8 @@ use crate::time::Timestamp;
 const READ_BYTES: usize = 1 << 20;
 
 /// A log of a [`Store`](super::Store). Cloning shares it.
+#[derive_where(Clone)]
 pub struct StoreLog<E: Env = RealEnv>(Log<E>);
-
-impl<E: Env> Clone for StoreLog<E> {
-    fn clone(&self) -> Self {
-        StoreLog(self.0.clone())
-    }
-}
 
 /// A record that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,6 +12,7 @@ use std::task::{Poll, Waker};
 use crate::env::Env;
 
 /// The semaphore. Cloning shares it; it lives on one shard.
+#[derive_where::derive_where(Clone)]
 pub struct FairSemaphore<K>(Rc<RefCell<State<K>>>);
 
 struct State<K> {
@@ -40,12 +41,6 @@ pub struct Permit<K: Ord + Copy> {
     key: K,
     /// Its number among the waiters, until it is granted.
     waiter: u64,
-}
-
-impl<K> Clone for FairSemaphore<K> {
-    fn clone(&self) -> Self {
-        FairSemaphore(self.0.clone())
-    }
 }
 
 impl<K: Ord + Copy> FairSemaphore<K> {
