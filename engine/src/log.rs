@@ -24,7 +24,7 @@
 //! `outline` and `prefix` (for an owner with a second tier).
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
@@ -64,6 +64,7 @@ mod aside;
 mod blocking;
 mod checkpoints;
 mod cursor;
+mod damage;
 mod files;
 mod holes;
 mod index_file;
@@ -325,8 +326,7 @@ pub(crate) struct State<E: Env> {
     /// See [`Log::ending_transaction`].
     pub ends_transaction: bool,
     pub ages: ages::Ages,
-    /// The first damaged position of each segment that is known to have one, by its base offset.
-    pub damage: BTreeMap<Offset, u64>,
+    pub damage: damage::Damage,
     pub counters: Counters,
 }
 
@@ -747,7 +747,7 @@ impl<E: Env> State<E> {
             truncating: false,
             ends_transaction: false,
             ages: ages::Ages::default(),
-            damage: BTreeMap::new(),
+            damage: damage::Damage::default(),
             counters: Counters::default(),
         }
     }

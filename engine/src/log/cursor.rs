@@ -92,10 +92,9 @@ impl<E: Env> Cursor<E> {
         self.pos
     }
 
-    /// Goes back to a batch that it has taken, and forgets what it has read.
-    pub fn rewind(&mut self, pos: u64) {
-        assert!(pos <= self.pos, "it has been there");
-        (self.pos, self.chunk) = (pos, None);
+    /// Goes to any position, or else to the end that it was given, and forgets what it has read.
+    pub fn seek(&mut self, pos: u64) {
+        (self.pos, self.chunk) = (pos.min(self.end), None);
     }
 
     /// Whether it stands at the end that it was given.

@@ -166,7 +166,9 @@ impl<E: Env> Inner<E> {
     /// The summary of a finished segment whose index is complete. The segment keeps its timestamp.
     fn summarize(&self, segment: &Segment<E>) -> Option<Summary> {
         let index = segment.index.borrow();
-        let index = index.as_ref().filter(|_| segment.finished.get() && segment.is_indexed())?;
+        let index = index.as_ref().filter(|it| {
+            segment.finished.get() && segment.is_indexed() && it.skipped().is_empty()
+        })?;
         segment.max_timestamp.set(index.max_timestamp());
         let end = self.segment_after(Some(segment.base), segment.base)?.base;
         Some(Summary { size: segment.size.get(), end, max_timestamp: index.max_timestamp()? })
@@ -262,13 +264,13 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// Scans the part that an index does not cover. If that is damaged, the index ends at the
-    /// damage.
+    /// Scans the part that an index does not cover. A scan from the segment's start passes over damage.
     async fn complete_index(
         &self,
         segment: &Rc<Segment<E>>,
         known: Option<Index>,
     ) -> Result<(), ReadError> {
+        let skips = known.is_none();
         let mut index = known.unwrap_or_else(|| Index::new(self.interval()));
         let (pos, mut at) = index.rewind().unwrap_or((0, segment.base));
         let mut pos = u64::from(pos);
@@ -282,6 +284,11 @@ impl<E: Env> Inner<E> {
             let mut walk = self.walk(segment, pos, at).await?;
             done = self.index_some(&mut walk, &mut index, is_long).await;
             (pos, at) = (walk.pos(), walk.at());
+            if skips && matches!(done, Err(ReadError::Damaged { .. })) && self.is_current(segment) {
+                Box::pin(self.skip_damage(&mut walk)).await?;
+                index.on_skipped(pos, at..walk.at());
+                (pos, at, done) = (walk.pos(), walk.at(), Ok(false));
+            }
         }
         segment.indexed.set(pos);
         *segment.index.borrow_mut() = Some(index);

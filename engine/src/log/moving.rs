@@ -16,6 +16,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
+use super::damage::create_marker;
 use super::{Disk, Log, Shared};
 use crate::checkpoint::SLOTS;
 use crate::env::{Env, File, Open};
@@ -207,6 +208,10 @@ impl<E: Env> Moving<E> {
         let (env, dir) = (&self.log.0.env, &self.log.0.dir);
         for slot in SLOTS {
             copy_small(env, &dir.join(slot), &self.to.join(slot)).await?;
+        }
+        let damaged = self.log.0.state.borrow().damage.segments();
+        for base in damaged {
+            create_marker(env, &self.to, base).await?;
         }
         env.open_file(&self.to.join(MARK), Open::Create).await?.sync().await?;
         env.sync_dir(&self.to).await?;

@@ -278,6 +278,14 @@ impl<E: Env> Inner<E> {
                 Ok(None) => return Ok(false),
                 // The batches before the damage are served.
                 Err(_) if chunk.bytes > 0 => return Ok(true),
+                // So are those behind it.
+                Err(error @ ReadError::Damaged { .. }) if walk.at() < from => {
+                    Box::pin(self.skip_damage(walk)).await?;
+                    if walk.at() > from {
+                        return Err(error);
+                    }
+                    continue;
+                }
                 Err(error) => return Err(error),
             };
             let (last, len) = (found.batch().last_offset(), found.range.len());

@@ -25,6 +25,7 @@ use self::cases::{Action, Case};
 use self::gaps::{Audit, SegmentFile, unless_unreadable};
 use self::observe::Suspect;
 use super::cursor::{Cursor, Step};
+use super::damage::Damage;
 use super::holes::Holes;
 use super::swap::finish_swaps;
 use super::{Bounds, CheckpointState, Inner, Log, Mutant, Shared, State};
@@ -242,6 +243,7 @@ impl<E: Env> Log<E> {
                 "no checkpoint is understood; the log is scanned");
             (scan.start, scan.was_cut) = (Offset::new(facts.log_start), facts.cut);
         }
+        let damage = Damage::of(&entries);
         scan.find_segments(entries).await?;
         let verifies = expected.is_some() && !shared.bounds.has(Mutant::IgnoreLostFiles);
         if verifies {
@@ -288,6 +290,7 @@ impl<E: Env> Log<E> {
             compaction,
             &shared.bounds,
         );
+        let state = State { damage, ..state };
         let log = Log::assemble(env, (dir, identity), shared, state, (checkpoint, committed));
         Ok((log, recovered))
     }

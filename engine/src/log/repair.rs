@@ -26,6 +26,8 @@ mod splice;
 const COPY_BYTES: usize = 64 << 10;
 /// The bytes behind a damaged position that must be sound before a repair ends.
 const CHECKED_BYTES: u64 = 64 << 10;
+/// An attempt ends after so many places that it could not mend.
+const FAILURES_MAX: usize = 64;
 /// A repair waits so many pauses for the writer to finish a segment.
 const FINISH_PAUSES_MAX: u32 = 500;
 const FINISH_PAUSE: Duration = Duration::from_millis(10);
@@ -112,7 +114,7 @@ impl<E: Env> Shared<E> {
 }
 
 impl<E: Env> Log<E> {
-    /// Whether a read has found damage that no repair has dealt with.
+    /// Whether a read has found damage that no repair has dealt with, also before the log was opened.
     pub fn is_damaged(&self) -> bool {
         !self.0.state.borrow().damage.is_empty()
     }
@@ -141,59 +143,55 @@ impl<E: Env> Log<E> {
     ) -> Result<(), RepairError> {
         let log = &self.0;
         let _pass = log.gate.enter().ok_or(RepairError::Busy)?;
-        let (damage, mut outcome) = (log.state.borrow().damage.clone(), Ok(()));
-        for (base, pos) in damage {
-            let segment = log.segment_after(None, base).filter(|it| it.base == base);
-            let repaired = match &segment {
-                Some(segment) => Box::pin(log.repair_segment(segment, pos, replicas, copied)).await,
-                None => Ok(()),
-            };
-            match repaired {
-                Ok(()) => _ = log.state.borrow_mut().damage.remove(&base),
-                Err(_) if segment.is_some_and(|it| !log.has_segment(&it)) => {
-                    outcome = outcome.and(Err(RepairError::Busy));
+        let (segments, mut failures) = (log.state.borrow().damage.segments(), Vec::new());
+        for base in segments {
+            match log.segment_after(None, base).filter(|it| it.base == base) {
+                Some(segment) if !segment.is_uncreated.get() => {
+                    Box::pin(log.repair_segment(&segment, replicas, copied, &mut failures)).await;
                 }
-                failed => outcome = outcome.and(failed),
+                _ => log.state.borrow_mut().damage.remove_segment(base),
             }
         }
-        outcome
+        log.store_damage();
+        failures.into_iter().next().map_or(Ok(()), Err)
     }
 }
 
 impl<E: Env> Inner<E> {
-    /// Reports damage, once, unless the segment has been taken from under its reader.
-    pub(super) fn note_damage(&self, segment: &Segment<E>, pos: u64, why: &str) {
-        if segment.gone.get() || !self.has_segment(segment) {
-            return;
-        }
-        let is_new = {
-            let damage = &mut self.state.borrow_mut().damage;
-            let before = damage.get(&segment.base).copied();
-            damage.insert(segment.base, before.map_or(pos, |known| known.min(pos)));
-            before.is_none()
-        };
-        if is_new {
-            tracing::error!(dir = %self.dir.display(), segment = %segment.base, pos, why,
-                "stored data is damaged; it is not served");
-            let found = &self.shared.damage_found;
-            found.raise(found.value() + 1);
+    /// Tries each damaged place of a segment. One without a copy does not hold up the others.
+    async fn repair_segment(
+        &self,
+        segment: &Rc<Segment<E>>,
+        replicas: &impl Replicas,
+        copied: &mut u64,
+        failures: &mut Vec<RepairError>,
+    ) {
+        let next = |from| self.state.borrow().damage.next(segment.base, from);
+        let mut outcome = self.survey(segment).await.map_err(RepairError::from);
+        let mut from = 0;
+        loop {
+            let is_current = self.has_segment(segment);
+            failures
+                .extend(outcome.err().map(|it| if is_current { it } else { RepairError::Busy }));
+            let Some(pos) = next(from).filter(|_| is_current && failures.len() < FAILURES_MAX)
+            else {
+                return;
+            };
+            (outcome, from) = (self.repair_place(segment, pos, replicas, copied).await, pos + 1);
         }
     }
 
-    async fn repair_segment(
+    async fn repair_place(
         &self,
         segment: &Rc<Segment<E>>,
         mut pos: u64,
         replicas: &impl Replicas,
         copied: &mut u64,
     ) -> Result<(), RepairError> {
-        if segment.is_uncreated.get() {
-            return Ok(());
-        }
         // The damage may be only in the page cache.
         self.file_to_read(segment).await?.evict().await;
         segment.checked.forget();
-        let mut patched = None;
+        let (mut first, mut patched) = (pos, None);
         while let Some(fault) = self.locate(segment, pos).await? {
             if patched >= Some(fault.pos) {
                 return Err(
@@ -211,12 +209,23 @@ impl<E: Env> Inner<E> {
                 false => Err(RepairError::Absent(fault.at)),
             };
             match outcome {
-                Ok(()) => (patched, pos) = (Some(fault.pos), pos.max(fault.pos)),
+                Ok(()) => {
+                    (first, patched, pos) =
+                        (first.min(fault.pos), Some(fault.pos), pos.max(fault.pos));
+                }
                 Err(RepairError::Absent(_) | RepairError::NoCopy(_)) if compacts || has_holes => {
-                    return self.splice(segment, replicas, copied).await;
+                    self.splice(segment, replicas, copied).await?;
+                    self.state.borrow_mut().damage.remove_segment(segment.base);
+                    return Ok(());
                 }
                 Err(error) => return Err(error),
             }
+        }
+        self.state.borrow_mut().damage.remove(segment.base, first..=pos);
+        // An index that has passed over the place lacks its timestamps and markers.
+        if segment.index.borrow_mut().take_if(|it| !it.skipped().is_empty()).is_some() {
+            segment.indexed.set(0);
+            segment.latest.set((0, None));
         }
         Ok(())
     }
@@ -224,7 +233,7 @@ impl<E: Env> Inner<E> {
     /// Finds the first fault on the device near `pos`. The walk begins with a sound batch in an earlier block: the index
     /// is only a hint, and a bad block has damaged each batch that touches it.
     async fn locate(&self, segment: &Rc<Segment<E>>, pos: u64) -> Result<Option<Fault>, ReadError> {
-        self.index_as_far_as_sound(segment).await?;
+        self.ensure_index(segment).await?;
         let mut before = pos.min(segment.written_bytes().saturating_sub(1));
         before -= before % BLOCK_ALIGN as u64;
         loop {
@@ -244,17 +253,6 @@ impl<E: Env> Inner<E> {
                 }
             }
             before = from - 1;
-        }
-    }
-
-    /// Loads the index. One that has to be rebuilt ends at the first damage.
-    pub(super) async fn index_as_far_as_sound(
-        &self,
-        segment: &Rc<Segment<E>>,
-    ) -> Result<(), ReadError> {
-        match self.ensure_index(segment).await {
-            Err(ReadError::Damaged { .. }) => Ok(()),
-            ensured => ensured,
         }
     }
 

@@ -233,7 +233,7 @@ impl<E: Env> Inner<E> {
         Ok((as_many || rolled) && gone)
     }
 
-    /// The largest timestamp of a segment; where no record has one, that of its file, as in Kafka.
+    /// The largest timestamp of a segment; where no sound record has one, that of its file, as in Kafka.
     pub(super) async fn latest(
         &self,
         segment: &Rc<Segment<E>>,
@@ -243,7 +243,7 @@ impl<E: Env> Inner<E> {
             let (known, latest) = self.max_timestamp(segment).await?;
             let latest = match latest {
                 // Asked once: finishing the segment touches the file, too.
-                Some(none) if none.0 < 0 => {
+                latest if known > 0 && latest.is_none_or(|it| it.0 < 0) => {
                     self.write_out_unless_full().await?;
                     let at = self.env.modified(&log_path(&self.dir, segment.base)).await?;
                     // That is by this machine's clock, which may be wrong.

@@ -76,18 +76,14 @@ impl<E: Env> Scrub<E> {
         Ok(Some(walk.pos() - begun))
     }
 
-    /// Goes on behind damage that stays: at the next indexed batch, or else with the next segment.
+    /// Goes on behind damage that stays: at the next sound batch, or else with the next segment.
     pub async fn skip(&mut self) {
         let log = self.log.0.clone();
-        if let Some(walk) = self.walk.take() {
-            let _ = log.index_as_far_as_sound(&walk.segment).await;
-            let next = walk.segment.index.borrow().as_ref().and_then(|it| it.behind(walk.pos()));
-            if let Some((pos, at)) = next.filter(|_| log.has_segment(&walk.segment))
-                && let Ok(rest) = log.walk_device(&walk.segment, pos.into(), at).await
-            {
-                (self.walk, self.gaps) = (Some(rest), None);
-                return;
-            }
+        self.gaps = None;
+        if let Some(walk) = self.walk.as_mut().filter(|it| log.has_segment(&it.segment))
+            && log.skip_damage(walk).await.is_ok()
+        {
+            return;
         }
         self.skip_segment();
     }
@@ -104,7 +100,7 @@ impl<E: Env> Scrub<E> {
             return Ok(None);
         }
         if start > segment.base {
-            log.index_as_far_as_sound(segment).await?;
+            log.ensure_index(segment).await?;
         }
         let entry = segment.index.borrow().as_ref().and_then(|it| it.at_or_before(start));
         let (pos, at) = entry.unwrap_or((0, segment.base));

@@ -1,6 +1,7 @@
 //! Looking records up by timestamp (ListOffsets). The index says where to begin. Its summaries
 //! are used only where they cannot come from a record below the log start or beyond the bound.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use super::cursor::Found;
@@ -10,6 +11,7 @@ use crate::batch::{Batch, IN_TURN_BYTES_MAX, RecordFault, STORED_BYTES_MAX};
 use crate::env::Env;
 use crate::ids::{LeaderEpoch, Offset};
 use crate::segment::Segment;
+use crate::segment::index::Index;
 use crate::time::Timestamp;
 
 /// A record found by its timestamp.
@@ -155,7 +157,15 @@ impl<E: Env> Inner<E> {
             }
             let first = move |batch: &Batch<'_>, most| first_in(batch, from_time, start, most);
             if let Some(timed) = self.look_into(&found, first).await? {
-                return Ok((timed.offset < bound).then_some(timed));
+                // The damaged batches just before it may have the first such record.
+                let follows = |it: &&(u64, Range<Offset>)| {
+                    it.1.end == batch.base_offset() && it.1.end > start
+                };
+                let index = segment.index.borrow();
+                return match index.iter().flat_map(Index::skipped).find(follows) {
+                    Some((pos, _)) => Err(self.skipped(segment, *pos)),
+                    None => Ok((timed.offset < bound).then_some(timed)),
+                };
             }
             self.env.turn().await;
         }

@@ -161,13 +161,19 @@ impl<E: Env> Inner<E> {
             };
             self.ensure_index(&segment).await?;
             // Compaction merges segments, whatever their markers.
-            let mut rest = None;
+            let (mut rest, mut skipped) = (None, None);
             let more = segment.index.borrow().as_ref().is_none_or(|index| {
-                let mut all = index.ended_from(at);
+                skipped = index.skipped().iter().find(|(_, offsets)| offsets.end > at).cloned();
+                let until = skipped.as_ref().map_or(Offset::MAX, |(_, offsets)| offsets.start);
+                let mut all = index.ended_from(at).take_while(|ended| ended.at < until);
                 let more = all.by_ref().take(MARKERS_MAX).all(|ended| tell(&ended));
                 rest = all.next().map(|ended| ended.at);
                 more
             });
+            if let Some((pos, _)) = skipped.filter(|_| more && rest.is_none()) {
+                // The marker that is wanted may be among the damaged batches.
+                return Err(self.skipped(&segment, pos));
+            }
             match rest.or(end) {
                 Some(end) if more => at = end,
                 _ => return Ok(()),

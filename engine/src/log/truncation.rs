@@ -209,7 +209,11 @@ impl<E: Env> Inner<E> {
         let mut first_timestamp = None;
         if pos > 0 {
             let mut walk = self.in_turns(self.walk(&segment, 0, segment.base).await?);
-            let first = self.step(&mut walk).await?.map(|first| first.batch().max_timestamp());
+            let first = match self.step(&mut walk).await {
+                // The time of the next append then decides when the segment ends.
+                Err(ReadError::Damaged { .. }) => None,
+                first => first?.map(|first| first.batch().max_timestamp()),
+            };
             first_timestamp = first.filter(|at| at.0 >= 0);
         }
         Ok(Cut { segment, pos, end, first_timestamp })
@@ -226,9 +230,22 @@ impl<E: Env> Inner<E> {
             let mut walk = self.in_turns(self.enter(segment, from, 64 << 10).await?);
             let (begin, at) = (walk.pos(), walk.at());
             let (mut pos, mut end) = (begin, at);
-            while let Some(found) = self.step(&mut walk).await?
-                && found.batch().last_offset() < offset
-            {
+            loop {
+                match self.step(&mut walk).await {
+                    Ok(Some(found)) if found.batch().last_offset() < offset => {}
+                    Ok(_) => break,
+                    Err(error @ ReadError::Damaged { .. }) => {
+                        // The cut may lie before the damage or behind it, but not within.
+                        if walk.at() >= offset {
+                            break;
+                        }
+                        Box::pin(self.skip_damage(&mut walk)).await?;
+                        if walk.at() > offset {
+                            return Err(error);
+                        }
+                    }
+                    Err(error) => return Err(error),
+                }
                 (pos, end) = (walk.pos(), walk.at());
                 self.env.turn().await;
             }

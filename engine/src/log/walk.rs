@@ -9,13 +9,14 @@
 //! A batch that fails a check, or cannot be read, is damage. The log notes it for a [repair](super::repair).
 
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 
 use super::cursor::{Cursor, Found, Source, Step};
 use super::holes::Holes;
 use super::{Inner, Mutant, ReadError};
-use crate::batch::Header;
-use crate::env::{Env, File, Open, is_unreadable};
+use crate::batch::{HEADER_BYTES, Header};
+use crate::env::{BLOCK_ALIGN, Env, File, Open, is_unreadable};
 use crate::ids::Offset;
 use crate::mutants::{StoreMutant, is_active};
 use crate::segment::{Segment, log_path};
@@ -26,11 +27,16 @@ const SKIPPED_BYTES_MAX: usize = crate::segment::index::INTERVAL_BYTES_MAX as us
 /// The first read of a walk on the device, which no read-ahead helps, in bytes.
 const DEVICE_BYTES: usize = 256 << 10;
 
+/// The bytes that one read of a search for the next sound batch takes.
+const SEARCH_BYTES: usize = 64 << 10;
+
 /// A walk over the batches of one segment, in offset order, with gaps only where they may be.
 pub(super) struct Walk<E: Env> {
     pub segment: Rc<Segment<E>>,
     cursor: Cursor<E>,
     at: Offset,
+    /// The offset behind the segment's batches when the walk began.
+    end: Offset,
     holes: Holes,
     /// Already taken from the cursor.
     ahead: Option<Found>,
@@ -90,7 +96,7 @@ impl<E: Env> Inner<E> {
             return self.walk_in_steps(segment, 0, segment.base, first_bytes).await;
         }
         match self.ensure_index(segment).await {
-            // The index covers everything before the damage.
+            // The segment has left the log.
             Ok(()) | Err(ReadError::Damaged { .. }) => {}
             Err(error) => return Err(error),
         }
@@ -115,6 +121,10 @@ impl<E: Env> Inner<E> {
         match step {
             Step::Batch(found) if found.batch().base_offset() == at => {
                 walk.ahead = Some(found);
+                Ok(walk)
+            }
+            _ if self.state.borrow().damage.has(segment.base, pos.into()) => {
+                walk.cursor.seek(pos.into());
                 Ok(walk)
             }
             // The batch itself may be wrong; then the scan finds that.
@@ -181,33 +191,113 @@ impl<E: Env> Inner<E> {
 
     fn walk_of(&self, segment: &Rc<Segment<E>>, cursor: Cursor<E>, at: Offset) -> Walk<E> {
         let holes = self.state.borrow().holes;
-        Walk { segment: segment.clone(), cursor, at, holes, ahead: None, verified_until: 0 }
+        let end = if self.has_segment(segment) { self.end_of(segment) } else { Offset::MAX };
+        Walk { segment: segment.clone(), cursor, at, end, holes, ahead: None, verified_until: 0 }
     }
 
-    /// The next batch of data that must be whole: anything else is damage, and the walk stays before it.
+    /// The next batch of data that must be whole: anything else is damage, and the walk stays before it. It passes
+    /// over damage that has only deleted records.
     pub(super) async fn step(&self, walk: &mut Walk<E>) -> Result<Option<Found>, ReadError> {
-        let pos = walk.pos();
-        let why = match self.checked_step(walk).await {
-            Ok(Step::Batch(found)) => {
-                walk.at = found.batch().next_offset();
-                return Ok(Some(found));
+        loop {
+            let pos = walk.pos();
+            let why = match self.checked_step(walk).await {
+                Ok(Step::Batch(found)) => {
+                    walk.at = found.batch().next_offset();
+                    return Ok(Some(found));
+                }
+                Ok(Step::End) if walk.cursor.is_at_end() => return Ok(None),
+                Ok(Step::End) => "the file is shorter than it was",
+                Ok(Step::Bad(why)) => why,
+                Err(error)
+                    if is_unreadable(&error) && !is_active(StoreMutant::UnreadableIsNoDamage) =>
+                {
+                    "the device cannot read it"
+                }
+                Err(error) => {
+                    walk.cursor.seek(pos);
+                    return Err(error.into());
+                }
+            };
+            walk.cursor.seek(pos);
+            let (at, start) = (walk.at, self.state.borrow().start);
+            if at < start && self.is_current(&walk.segment) {
+                let skipped = Box::pin(self.skip_damage(walk)).await;
+                if skipped.is_ok() && walk.at <= start {
+                    continue;
+                }
+                walk.cursor.seek(pos);
+                walk.at = at;
             }
-            Ok(Step::End) if walk.cursor.is_at_end() => return Ok(None),
-            Ok(Step::End) => "the file is shorter than it was",
-            Ok(Step::Bad(why)) => why,
-            Err(error)
-                if is_unreadable(&error) && !is_active(StoreMutant::UnreadableIsNoDamage) =>
-            {
-                "the device cannot read it"
+            self.note_damage(&walk.segment, pos, why);
+            return Err(ReadError::Damaged { segment: walk.segment.base, pos, why });
+        }
+    }
+
+    /// Moves a walk that stands before damage to the next sound batch, or else to its end.
+    pub(super) async fn skip_damage(&self, walk: &mut Walk<E>) -> io::Result<()> {
+        let (pos, offsets) = (walk.pos(), walk.at.plus(1)..walk.end);
+        walk.ahead = None;
+        walk.cursor.seek(pos);
+        // Most damage spares the length. That also keeps the search out of records that hold batches themselves.
+        if let Some(len) = walk.cursor.peek().await?.map(Header::size)
+            && self.resumes_at(walk, pos + len as u64, &offsets).await?
+        {
+            return Ok(());
+        }
+        walk.cursor.seek(pos + 1);
+        while !walk.cursor.is_at_end() {
+            let from = walk.cursor.pos();
+            let block_end = (from + 1).next_multiple_of(BLOCK_ALIGN as u64);
+            let (in_block, mut read) = ((block_end - from) as usize, Vec::new().into());
+            for len in [SEARCH_BYTES, in_block + HEADER_BYTES, in_block] {
+                match walk.cursor.read(from, len).await {
+                    Err(error) if is_unreadable(&error) => {}
+                    found => {
+                        read = found?;
+                        break;
+                    }
+                }
             }
-            Err(error) => {
-                walk.cursor.rewind(pos);
-                return Err(error.into());
+            let count = (read.len() + 1).saturating_sub(HEADER_BYTES);
+            let may_begin = |at: &usize| {
+                Header::peek(&read[*at..]).is_ok_and(|it| offsets.contains(&it.base_offset()))
+            };
+            for at in (0..count).filter(may_begin) {
+                if self.resumes_at(walk, from + at as u64, &offsets).await? {
+                    return Ok(());
+                }
             }
+            walk.cursor.seek(block_end.max(from + count as u64));
+            self.env.turn().await;
+        }
+        walk.at = offsets.end;
+        Ok(())
+    }
+
+    /// Whether a sound batch within `offsets` stands at `pos`. The walk then stands before it. No earlier batch proves its base
+    /// offset, so the next one has to.
+    async fn resumes_at(
+        &self,
+        walk: &mut Walk<E>,
+        pos: u64,
+        offsets: &Range<Offset>,
+    ) -> io::Result<bool> {
+        walk.cursor.seek(pos);
+        let header = walk.cursor.peek().await?.copied();
+        let Some(header) = header
+            .filter(|it| offsets.start <= it.base_offset() && it.next_offset() <= offsets.end)
+        else {
+            return Ok(false);
         };
-        walk.cursor.rewind(pos);
-        self.note_damage(&walk.segment, pos, why);
-        Err(ReadError::Damaged { segment: walk.segment.base, pos, why })
+        walk.at = header.base_offset();
+        match self.checked_step(walk).await {
+            Ok(Step::Batch(_)) => {}
+            Err(error) if !is_unreadable(&error) => return Err(error),
+            _ => return Ok(false),
+        }
+        let next = walk.cursor.peek().await?.map(Header::base_offset);
+        walk.cursor.seek(pos);
+        Ok(next.is_none_or(|next| walk.holes.admit(header.next_offset(), next)))
     }
 
     async fn checked_step(&self, walk: &mut Walk<E>) -> io::Result<Step> {
@@ -255,14 +345,15 @@ impl<E: Env> Inner<E> {
                 walk.verified_until = if run.matches(&read) { bytes.end } else { 0 };
                 Ok(walk.verified_until > 0)
             }
-            None if !has_gap || !self.has_segment(&walk.segment) => Ok(true),
-            // Nothing is known of the gaps, but the batch must end before the next one begins.
+            None if !has_gap => Ok(true),
+            None if is_active(StoreMutant::TrustReplaced) && !self.has_segment(&walk.segment) => {
+                Ok(true)
+            }
+            // Nothing is known of the gaps, but the batch must end before the next one begins. That also holds in a
+            // segment that has just been replaced, perhaps because of this very batch.
             None => {
-                let next = match walk.cursor.peek().await? {
-                    Some(next) => next.base_offset(),
-                    None => self.end_of(&walk.segment),
-                };
-                Ok(header.next_offset() <= next || !self.has_segment(&walk.segment))
+                let next = walk.cursor.peek().await?.map(Header::base_offset);
+                Ok(header.next_offset() <= next.unwrap_or(walk.end))
             }
         }
     }

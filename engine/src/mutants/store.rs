@@ -28,6 +28,10 @@ pub enum StoreMutant {
     UnreadableIsNoDamage,
     /// Recovery takes the page cache for what the device has.
     TrustPageCache,
+    /// Damage is remembered only until the log is closed.
+    DamageNotMarked,
+    /// A reader no longer checks base offsets once its segment has been replaced.
+    TrustReplaced,
 }
 
 impl StoreMutant {

@@ -12,6 +12,8 @@
 //! The file grows by *blocks*, each with the entries and markers since the last one and a checksum. That of a
 //! finished segment ends with a `Summary`. Earlier releases read the first block and scan the rest.
 
+use std::ops::Range;
+
 use zerocopy::byteorder::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -29,6 +31,9 @@ const VERSION: u32 = 3;
 
 /// Most entries of a segment.
 pub const ENTRIES_MAX: usize = 1 << 19;
+
+/// Most damaged places that an index tells apart. The last one takes in all later ones.
+const SKIPPED_MAX: usize = 64;
 
 /// One indexed batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +56,8 @@ pub struct Index {
     max: Option<Timestamp>,
     /// How transactions ended, by offset.
     ended: Markers,
+    /// The damaged places that it knows nothing of: the position and the offsets of each.
+    skipped: Vec<(u64, Range<Offset>)>,
     /// The part of it that its file has.
     saved: Saved,
 }
@@ -155,6 +162,7 @@ impl Index {
             since_entry: 0,
             max: None,
             ended: Markers::default(),
+            skipped: Vec::new(),
             saved: Saved::default(),
         }
     }
@@ -170,6 +178,20 @@ impl Index {
         }
         self.since_entry = self.since_entry.saturating_add(len);
         self.max = self.max.max(Some(max_timestamp));
+    }
+
+    /// Notes damage at `pos`. The batch behind it gets an entry. Such an index is not saved.
+    pub(crate) fn on_skipped(&mut self, pos: u64, offsets: Range<Offset>) {
+        self.since_entry = u32::MAX;
+        match self.skipped.get_mut(SKIPPED_MAX - 1) {
+            Some((_, last)) => last.end = offsets.end,
+            None => self.skipped.push((pos, offsets)),
+        }
+    }
+
+    /// The position and the offsets of each damaged place that it has skipped.
+    pub(crate) fn skipped(&self) -> &[(u64, Range<Offset>)] {
+        &self.skipped
     }
 
     /// Begins to [load](crate::prefetch) its last entry.
@@ -247,6 +269,7 @@ impl Index {
         let last = self.entries.last();
         let until = last.map_or(Offset::ZERO, |entry| entry.offset);
         self.ended.truncate(until);
+        self.skipped.retain(|(_, offsets)| offsets.start < until);
         self.max = last.map(|entry| entry.max_before);
         self.since_entry = 0;
         last.map(|entry| (entry.pos, entry.offset))
@@ -284,7 +307,7 @@ impl Index {
         synced: u64,
     ) -> Option<(Vec<u8>, Saved)> {
         let all = self.entries.partition_point(|entry| u64::from(entry.pos) < synced);
-        let entries = self.entries.get(saved.entries..all)?;
+        let entries = self.entries.get(saved.entries..all).filter(|_| self.skipped.is_empty())?;
         let (count, last) = (entries.len(), entries.last()?.offset);
         let base = if saved.entries == 0 { base } else { saved.last };
         let ended = || self.ended.since(saved.last).take_while(|ended| ended.at < last);

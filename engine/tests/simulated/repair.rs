@@ -19,7 +19,7 @@ use super::races::eagerly_compacted;
 /// The stored batches by their base offset.
 type Content = BTreeMap<Offset, Vec<u8>>;
 
-struct Other(Log<SimEnv>);
+pub struct Other(pub Log<SimEnv>);
 
 impl Replicas for Other {
     fn count(&self) -> usize {
@@ -31,7 +31,7 @@ impl Replicas for Other {
     }
 }
 
-async fn open(env: &SimEnv, config: &LogConfig) -> (Store<SimEnv>, [Log<SimEnv>; 2]) {
+pub async fn open(env: &SimEnv, config: &LogConfig) -> (Store<SimEnv>, [Log<SimEnv>; 2]) {
     let store = Store::open(env, "/data").await.unwrap();
     let open = async |name| store.log_with(name, *config).await.unwrap().log().clone();
     let logs = [open("hurt").await, open("other").await];
@@ -40,7 +40,7 @@ async fn open(env: &SimEnv, config: &LogConfig) -> (Store<SimEnv>, [Log<SimEnv>;
 }
 
 /// Both replicas get the same batches, and compact them at different times.
-async fn fill(env: &SimEnv, logs: &[Log<SimEnv>; 2], random: &Random) {
+pub async fn fill(env: &SimEnv, logs: &[Log<SimEnv>; 2], random: &Random) {
     let mut epoch = 0;
     for _ in 0..random.between(30, 120) {
         let mut builder = BatchBuilder::new(1 << 20);
@@ -64,7 +64,7 @@ async fn fill(env: &SimEnv, logs: &[Log<SimEnv>; 2], random: &Random) {
 }
 
 /// The batches up to the end, or up to the first error.
-async fn read(log: &Log<SimEnv>) -> (Content, Option<ReadError>) {
+pub async fn read(log: &Log<SimEnv>) -> (Content, Option<ReadError>) {
     let (mut at, mut content) = (log.start(), Content::new());
     while at < log.end() {
         let limit = Limit { bytes_max: 3_000, bound: log.end(), at_least_one: true };

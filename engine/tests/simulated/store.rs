@@ -371,9 +371,10 @@ fn padding_that_a_crash_has_left_in_a_closed_segment_is_cut() {
         node.env().open(FIRST.as_ref(), Open::Write).unwrap().truncate(1 << 20).unwrap();
         mutants::with(mutant, || {
             live(&node, options(), async |_, store| {
-                let found = store.log("t").await.unwrap().log().max_time(Offset::MAX).await;
+                let log = store.log("t").await.unwrap();
+                let found = log.log().max_time(Offset::MAX).await;
                 assert_eq!(
-                    (found.is_ok(), len(&node, FIRST) == size),
+                    (found.is_ok() && !log.log().is_damaged(), len(&node, FIRST) == size),
                     (mutant.is_none(), mutant.is_none())
                 );
             })

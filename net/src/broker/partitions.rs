@@ -422,6 +422,9 @@ impl<E: NetEnv> Partitions<E> {
                 // Before any request may use the partition.
                 self.apply_role(id, &partition).await;
                 opening.end(Place::Open(partition.clone()));
+                if partition.is_damaged() {
+                    self.repair_soon(id);
+                }
                 let image = self.cx.image();
                 let known = image.partition(id.topic, id.partition);
                 if self.stale.has(id) || known.is_some_and(|it| !it.replicas.contains(&me)) {

@@ -70,7 +70,7 @@ impl<E: Env> Inner<E> {
         replicas: &impl Replicas,
         copied: &mut u64,
     ) -> Result<Offset, RepairError> {
-        self.index_as_far_as_sound(segment).await?;
+        self.ensure_index(segment).await?;
         let index = segment.index.borrow().clone();
         let mut done = Copied { end: segment.base, cleaned: Offset::MAX };
         let mut next = Some((0, segment.base));

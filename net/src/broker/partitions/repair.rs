@@ -121,7 +121,7 @@ impl<E: NetEnv> Partitions<E> {
         stopping.value() > 0
     }
 
-    fn repair_soon(self: &Rc<Self>, id: TopicPartition) {
+    pub(super) fn repair_soon(self: &Rc<Self>, id: TopicPartition) {
         if !self.repairing.borrow_mut().insert(id) {
             return;
         }
@@ -154,9 +154,11 @@ impl<E: NetEnv> Partitions<E> {
                     tracing::warn!(%id, bytes, "a damaged range was repaired from another replica");
                 }
                 Err(error) => {
-                    let why = match others.brokers.is_empty() {
-                        true => "it has no other replica".to_owned(),
-                        false => error.to_string(),
+                    let why = match error {
+                        RepairError::Absent(at) if others.brokers.is_empty() => {
+                            format!("it has no other replica that could supply offset {at}")
+                        }
+                        _ => error.to_string(),
                     };
                     if health.damaged().insert(id, why.clone()).as_ref() != Some(&why) {
                         tracing::warn!(%id, why,
