@@ -55,7 +55,7 @@ use wal::Wal;
 
 pub(crate) use client::{Client, Goal, Registration};
 pub(crate) use frame::Kind;
-pub(crate) use recovery::{Outcome, acknowledge_loss, recover_some};
+pub(crate) use recovery::{Outcome, WINDOW_BYTES_MAX, acknowledge_loss, recover_some};
 pub use recovery::{Replayed, recover};
 
 /// Directory of the journals, in the data directory. Each is named after its shard's number.
@@ -112,6 +112,8 @@ struct Inner<E: Env> {
 pub(crate) struct Sizes {
     /// Most parts, by [`Kind`].
     pub parts_max: [usize; 2],
+    /// The synced parts are written by direct I/O, where the file system has it.
+    pub is_direct: bool,
     pub usage: Arc<Usage>,
 }
 
@@ -138,8 +140,9 @@ impl<E: Env> Journal<E> {
         limits: Limits,
     ) -> io::Result<Journal<E>> {
         let name = index.to_string();
-        recover_some(env, data, limits.mutant, |it| it == name).await?.report(env, data).await?;
-        let sizes = Sizes { parts_max: [PARTS_MIN; 2], usage: Arc::default() };
+        let how = (limits.mutant, WINDOW_BYTES_MAX);
+        recover_some(env, data, how, |it| it == name).await?.report(env, data).await?;
+        let sizes = Sizes { parts_max: [PARTS_MIN; 2], is_direct: true, usage: Arc::default() };
         let backlog = Backlog::new(disk, limits.waiting_bytes_max, 0);
         let journal = Journal::new(env, (data, index), disk, (limits, sizes), &backlog);
         journal.start().await.map(|()| journal)

@@ -202,7 +202,7 @@ async fn create<E: Env>(wal: &Wal<E>) -> io::Result<()> {
         wal.env.remove(&path).await?;
         return Err(error);
     }
-    if wal.kind == Kind::Synced {
+    if wal.is_direct {
         file.bypass_cache();
     }
     wal.disk.look_again();

@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::DIR;
 use super::frame::{Header, Kind, OldHeader};
 use super::header::in_use;
-use crate::env::{BLOCK_ALIGN, Entry, Env, File, Open, patiently};
+use crate::env::{BLOCK_ALIGN, Entry, Env, File, Open, is_unreadable, patiently};
 use crate::mutants::{Mutant, StoreMutant, armed, is_active};
 
 mod replay;
@@ -23,6 +23,8 @@ mod tests;
 
 /// The suffix of an empty file that says that a journal has lost synced frames. It stays until the loss is acknowledged.
 const LOST: &str = ".lost";
+/// The most bytes of frames that a replay has in memory at a time.
+pub(crate) const WINDOW_BYTES_MAX: usize = 64 << 20;
 /// The kernel releases the lock of a killed process a little after its end. Recovery waits so many pauses for that.
 const LOCK_PAUSES_MAX: u32 = 200;
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
@@ -88,18 +90,18 @@ pub(crate) async fn acknowledge_loss<E: Env>(
 /// | [`io::ErrorKind::StorageFull`] | there is no room for what has to be put back |
 /// | [`io::ErrorKind::ResourceBusy`] | a journal is open |
 /// | [`io::ErrorKind::InvalidData`], each time | the header of a journal is damaged, or of another version; that journal stays |
-/// | [`io::ErrorKind::InvalidData`], once | a synced frame before valid ones is damaged; all else was restored |
+/// | [`io::ErrorKind::InvalidData`], once | a synced frame before valid ones is damaged, or a block is unreadable; all else was restored |
 ///
 /// Damage to the last frame cannot be told from a torn write.
 pub async fn recover<E: Env>(env: &E, data: &Path, mutant: Option<Mutant>) -> io::Result<Replayed> {
-    recover_some(env, data, mutant, |_| true).await?.report(env, data).await
+    recover_some(env, data, (mutant, WINDOW_BYTES_MAX), |_| true).await?.report(env, data).await
 }
 
-/// The same for the journals whose name is `chosen`.
+/// The same for the journals whose name is `chosen`, with about `window_bytes` of frames in memory at a time.
 pub(crate) async fn recover_some<E: Env>(
     env: &E,
     data: &Path,
-    mutant: Option<Mutant>,
+    (mutant, window_bytes): (Option<Mutant>, usize),
     chosen: impl Fn(&str) -> bool,
 ) -> io::Result<Outcome> {
     let dir = data.join(DIR);
@@ -117,7 +119,7 @@ pub(crate) async fn recover_some<E: Env>(
         let mut is_damaged = own.iter().any(|file| file.name.ends_with(LOST));
         if let Some(header) = own.iter().find(|file| file.name == name) {
             outcome.has_crashed = true;
-            let journal = Unreplayed { env, data, header, files: &own, mutant };
+            let journal = Unreplayed { env, data, header, files: &own, mutant, window_bytes };
             is_damaged |= Box::pin(journal.recover(&mut outcome.replayed)).await?;
         }
         outcome.damaged.extend(is_damaged.then(|| name.to_owned()));
@@ -145,16 +147,18 @@ struct Unreplayed<'a, E: Env> {
     header: &'a Entry,
     files: &'a [&'a Entry],
     mutant: Option<Mutant>,
+    window_bytes: usize,
 }
 
 impl<E: Env> Unreplayed<'_, E> {
     /// Replays it and removes its header, durably. Returns whether it was damaged.
     async fn recover(&self, total: &mut Replayed) -> io::Result<bool> {
-        let Unreplayed { env, data, mutant, .. } = *self;
+        let Unreplayed { env, data, mutant, window_bytes, .. } = *self;
         let dir = data.join(DIR);
         let path = dir.join(&self.header.name);
         let file = Rc::new(self.lock(&path).await?);
-        let head = file.read_at(0, BLOCK_ALIGN).await?;
+        let head = file.read_at(0, BLOCK_ALIGN).await;
+        let head = head.map_err(|it| if is_unreadable(&it) { unreadable(&path) } else { it })?;
         let (mut replayed, mut missing) = (Replayed::default(), 0);
         // A page that is dirty in one block stays in the cache, although the write of another block may have failed.
         env.sync_volume(data).await?;
@@ -167,12 +171,14 @@ impl<E: Env> Unreplayed<'_, E> {
                 // A power cut takes any of the buffered frames.
                 if kind == Kind::Synced && !is_active(StoreMutant::DamageAsTorn) {
                     missing = found.missing_from(header.live_from[kind as usize]);
+                    // It may be the last frame, which a torn write does not make unreadable.
+                    missing = missing.max(found.unreadable_blocks.min(1) as u64);
                 }
-                replayed.add(replay::run(env, data, &found).await?);
+                replayed.add(replay::run(env, data, &found, window_bytes).await?);
             }
         } else if let Some(old) = OldHeader::decode(&head).filter(|it| it.fits(self.header.len)) {
             let found = scan::version_1::<E>(&file, old).await?;
-            replayed = replay::run(env, data, &found).await?;
+            replayed = replay::run(env, data, &found, window_bytes).await?;
         } else if head.iter().any(|byte| *byte != 0) || self.has_parts() {
             // A header of zeros means that the process ended while creating this journal, before any part.
             return Err(unreadable(&path));

@@ -37,6 +37,8 @@ const SPARE_FRAMES_MAX: usize = 2;
 pub(super) struct Wal<E: Env> {
     pub env: E,
     pub kind: Kind,
+    /// Its parts bypass the page cache.
+    pub is_direct: bool,
     pub disk: Disk,
     pub header: Rc<HeaderFile<E>>,
     pub limits: Limits,
@@ -96,6 +98,7 @@ impl<E: Env> Wal<E> {
         Rc::new(Wal {
             env: header.env.clone(),
             kind,
+            is_direct: kind == Kind::Synced && sizes.is_direct,
             disk: disk.clone(),
             header: header.clone(),
             limits,

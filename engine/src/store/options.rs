@@ -92,7 +92,11 @@ impl StoreOptions {
         let part_bytes = (all / stores as u64 / 32).clamp(PART_BYTES_MIN, PART_BYTES_MAX);
         let part_bytes = self.journal.part_bytes.min(part_bytes - part_bytes % BLOCK_ALIGN as u64);
         let parts_max = parts_max(all / count as u64, part_bytes);
-        (Limits { part_bytes, ..self.journal }, Sizes { parts_max, usage: usage.clone() })
+        let is_direct = self.io_mode == IoMode::Direct;
+        (
+            Limits { part_bytes, ..self.journal },
+            Sizes { parts_max, is_direct, usage: usage.clone() },
+        )
     }
 
     /// The bytes of all journals on a volume with this space.

@@ -15,8 +15,6 @@ use crate::ids::Offset;
 use crate::mutants::{StoreMutant, is_active};
 use crate::segment::log_path;
 
-/// The frames that are in memory at a time, in bytes. Each segment is opened once for them.
-const WINDOW_BYTES: usize = 64 << 20;
 /// Consecutive pieces take one read and one write, up to about so many bytes.
 const RUN_BYTES: usize = 4 << 20;
 
@@ -32,12 +30,24 @@ impl Piece<'_> {
     }
 }
 
-pub(super) async fn run<E: Env>(env: &E, data: &Path, found: &Found<E>) -> io::Result<Replayed> {
+/// About `window_bytes` of frames are in memory at a time. Each segment is opened once for them.
+pub(super) async fn run<E: Env>(
+    env: &E,
+    data: &Path,
+    found: &Found<E>,
+    window_bytes: usize,
+) -> io::Result<Replayed> {
     let (mut replayed, mut frames) = (Replayed::default(), found.frames.values().peekable());
     while frames.peek().is_some() {
         let (mut window, mut bytes) = (Vec::new(), 0);
-        while let Some(frame) = frames.next_if(|_| bytes < WINDOW_BYTES) {
-            let read = frame.file.read_at(frame.pos, frame.head.size()).await?;
+        while let Some(frame) = frames.next_if(|_| bytes <= window_bytes) {
+            let read = match frame.file.read_at(frame.pos, frame.head.size()).await {
+                // The page cache has tried a bad block beside it.
+                Err(error) if is_unreadable(&error) => {
+                    frame.file.read_uncached(frame.pos, frame.head.size()).await?
+                }
+                read => read?,
+            };
             bytes += read.len();
             window.push((frame.head.number, read));
             env.turn().await;

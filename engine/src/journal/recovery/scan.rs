@@ -6,17 +6,21 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use super::super::frame::{Entry, HEAD_BYTES, Head, Header, Kind, OldHeader, entries};
-use crate::env::{BLOCK_ALIGN, Env, File, Open, patiently};
+use crate::env::{BLOCK_ALIGN, Env, File, Open, Slice, is_unreadable, patiently};
 use crate::ids::Offset;
 use crate::mutants::{Mutant, armed};
 
 /// The parts of a journal of version 1.
 const OLD_PARTS: u64 = 3;
+/// With more unreadable blocks than this in one part, the device has failed as a whole.
+const UNREADABLE_BLOCKS_MAX: usize = 256;
 
 /// The whole live frames of one write-ahead log.
 pub(super) struct Found<E: Env> {
     /// By number.
     pub frames: BTreeMap<u64, Stored<E>>,
+    /// The blocks that the device cannot read. Each may have held a frame.
+    pub unreadable_blocks: usize,
     /// By log: its forget entries.
     forgets: BTreeMap<String, Vec<(Position, Offset)>>,
 }
@@ -33,7 +37,7 @@ pub(super) struct Stored<E: Env> {
 
 impl<E: Env> Found<E> {
     fn new() -> Found<E> {
-        Found { frames: BTreeMap::new(), forgets: BTreeMap::new() }
+        Found { frames: BTreeMap::new(), unreadable_blocks: 0, forgets: BTreeMap::new() }
     }
 
     fn add(&mut self, frame: Stored<E>, body: &[u8]) {
@@ -72,14 +76,15 @@ pub(super) async fn parts<E: Env>(
     for (path, len) in parts {
         let file = Rc::new(patiently(env, || env.open_file(path, Open::Read)).await?);
         // A synced part is written from its start, so an old first frame means that it is free.
-        if let Some(first) = head_at(&file.read_at(0, BLOCK_ALIGN).await?)
+        if let Some(first) = head_at(&salvage::<E>(&file, BLOCK_ALIGN).await?.0)
             && kind == Kind::Synced
             && first.number < live_from
-            && first.body(&file.read_at(0, first.size().min(*len as usize)).await?).is_some()
+            && first.body(&salvage::<E>(&file, first.size().min(*len as usize)).await?.0).is_some()
         {
             continue;
         }
-        let (all, mut pos) = (file.read_at(0, *len as usize).await?, 0);
+        let ((all, unreadable_blocks), mut pos) = (salvage::<E>(&file, *len as usize).await?, 0);
+        found.unreadable_blocks += unreadable_blocks;
         while let Some(rest) = all.get(pos..).filter(|rest| !rest.is_empty()) {
             let live = head_at(rest).filter(|head| head.number >= live_from);
             let whole = live.and_then(|head| match armed(mutant) {
@@ -97,6 +102,26 @@ pub(super) async fn parts<E: Env>(
         }
     }
     Ok(found)
+}
+
+/// Reads the first `len` bytes of a part, with zeros for the blocks that the device cannot read, and counts those.
+async fn salvage<E: Env>(file: &E::File, len: usize) -> io::Result<(Slice, usize)> {
+    match file.read_at(0, len).await {
+        Err(error) if is_unreadable(&error) => {}
+        read => return Ok((read?, 0)),
+    }
+    let (mut bytes, mut unreadable_blocks) = (vec![0; len], 0);
+    for (block, pos) in bytes.chunks_mut(BLOCK_ALIGN).zip((0..).step_by(BLOCK_ALIGN)) {
+        // The page cache may read several blocks as one.
+        match file.read_uncached(pos, block.len()).await {
+            Ok(read) => block[..read.len()].copy_from_slice(&read),
+            Err(error) if is_unreadable(&error) && unreadable_blocks < UNREADABLE_BLOCKS_MAX => {
+                unreadable_blocks += 1;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((bytes.into(), unreadable_blocks))
 }
 
 impl OldHeader {

@@ -83,10 +83,25 @@ fn a_damaged_frame_before_a_valid_one_is_lost_data_and_the_last_one_is_torn() {
 }
 
 #[test]
+fn an_unreadable_frame_is_lost_data_wherever_it_is() {
+    for (bad, rest) in [(0, vec![0, 0, 2, 3]), (1, vec![0, 1, 0, 3]), (2, vec![0, 1, 2])] {
+        let part = [frame(1, 1), frame(2, 1), frame(3, 1)].concat();
+        with_files(&[(HEADER, header(1)), (PART, part)], async |env| {
+            env.sync_volume("/data".as_ref()).await.unwrap();
+            assert!(env.node().disk().spoil(PART.as_ref(), bad * BLOCK_ALIGN as u64));
+            assert_eq!(replay(env, None).await, Err(io::ErrorKind::InvalidData));
+            assert_eq!((replay(env, None).await, segment(env)), (Ok(0), rest));
+        });
+    }
+}
+
+#[test]
 fn a_loss_is_reported_until_it_is_acknowledged() {
     with_files(&[(HEADER, header(1)), (PART, frame(2, 1))], async |env| {
         for expected in [1, 1, 0] {
-            let outcome = recover_some(env, "/data".as_ref(), None, |_| true).await.unwrap();
+            let outcome = recover_some(env, "/data".as_ref(), (None, WINDOW_BYTES_MAX), |_| true)
+                .await
+                .unwrap();
             assert_eq!(outcome.damaged.len(), expected);
             if outcome.replayed.bytes == 0 {
                 acknowledge_loss(env, "/data".as_ref(), &outcome.damaged).await.unwrap();
