@@ -68,6 +68,8 @@ pub struct Volume {
     unwritten_bytes: AtomicU64,
     /// The last look of any shard found only the reserve. No shard may go by an earlier one.
     is_full: AtomicBool,
+    /// That look found less than [`ROOMY_BYTES`] beyond the reserve.
+    is_tight: AtomicBool,
 }
 
 impl Volume {
@@ -143,12 +145,13 @@ impl Disk {
     /// Goes by the volume's answer. If the bytes fit, returns how many may follow without a look.
     fn look(&self, space: io::Result<Space>, dir: &Path, len: u64, percent: u8) -> Option<u64> {
         let space = space.ok().filter(|space| space.total_bytes > 0);
-        let Some(mut space) = space else { return Some(UNCHECKED_BYTES_MAX) };
-        let unwritten = self.0.volume.unwritten_bytes.load(Ordering::Relaxed);
-        space.usable_bytes = space.usable_bytes.saturating_sub(unwritten);
+        let Some(space) = space.map(|it| self.once_written(it)) else {
+            return Some(UNCHECKED_BYTES_MAX);
+        };
         let usable = self.0.volume.usable_bytes(space);
         let free = usable.checked_sub(space.reserved_bytes() + len);
         self.0.volume.is_full.store(free.is_none(), Ordering::Relaxed);
+        self.0.volume.is_tight.store(free < Some(ROOMY_BYTES), Ordering::Relaxed);
         match free {
             None if !self.0.is_full.replace(true) => tracing::warn!(dir = %dir.display(),
                 "the disk is full, and records are refused; see `ringbolt help incidents disk-full`"),
@@ -169,6 +172,25 @@ impl Disk {
         let fits = kept + len <= space.usable_bytes.min(usable.saturating_add(borrowed));
         // Other shards write to it, too.
         fits.then(|| (free.unwrap_or(0) / 64).min(UNCHECKED_BYTES_MAX))
+    }
+
+    /// The space that is left when all appended batches are written.
+    fn once_written(&self, space: Space) -> Space {
+        let unwritten = self.0.volume.unwritten_bytes.load(Ordering::Relaxed);
+        Space { usable_bytes: space.usable_bytes.saturating_sub(unwritten), ..space }
+    }
+
+    /// Whether a volume with this space keeps its whole reserve. One of unknown size does.
+    pub(crate) fn has_reserve(&self, space: io::Result<Space>) -> bool {
+        let known = space.ok().filter(|space| space.total_bytes > 0);
+        known.is_none_or(|it| {
+            self.0.volume.usable_bytes(self.once_written(it)) >= it.reserved_bytes()
+        })
+    }
+
+    /// Whether the last look of any shard has found little room.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.0.volume.is_tight.load(Ordering::Relaxed)
     }
 
     /// Makes the next write look at the free space: a file has been created.

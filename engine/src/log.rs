@@ -52,6 +52,7 @@ pub mod read;
 pub mod recovery;
 pub mod repair;
 pub mod replicated;
+mod reserved;
 pub mod retention;
 pub mod scrub;
 pub mod span;

@@ -183,7 +183,20 @@ pub(super) async fn create_first<E: Env>(wal: &Wal<E>) -> io::Result<()> {
     }
 }
 
+/// Adds a part if the volume's reserve stays free. Only a frame that waits for the first one may take from that.
 async fn create<E: Env>(wal: &Wal<E>) -> io::Result<()> {
+    // It is counted first, because the journals of all shards start at once.
+    wal.disk.reserve(wal.limits.part_bytes);
+    let is_owed = wal.parts.borrow().is_starved && wal.parts.borrow().count == 0;
+    let created = match is_owed || wal.disk.has_reserve(wal.header.created_file().space()) {
+        true => create_file(wal).await,
+        false => Err(io::ErrorKind::StorageFull.into()),
+    };
+    wal.disk.release(wal.limits.part_bytes);
+    created
+}
+
+async fn create_file<E: Env>(wal: &Wal<E>) -> io::Result<()> {
     let (path, file) = loop {
         wal.parts.borrow_mut().created += 1;
         let name = format!("{}{}", wal.kind.prefix(&wal.header.name), wal.parts.borrow().created);
@@ -301,7 +314,8 @@ fn next_job<E: Env>(wal: &Wal<E>, create_at: Instant) -> Job<E> {
     let (count, is_busy) = (parts.count, parts.busy_until > now);
     let wanted_bytes = if is_busy { part_bytes } else { QUIET_BYTES.min(part_bytes) };
     let is_surplus = count > PARTS_IDLE;
-    if (count > parts.count_max || parts.is_parked)
+    let gives_way = is_surplus && wal.disk.is_tight();
+    if (count > parts.count_max || parts.is_parked || gives_way)
         && !parts.is_starved
         && let Some(part) = parts.free.pop_back()
     {

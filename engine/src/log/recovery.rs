@@ -326,6 +326,7 @@ impl<E: Env> Log<E> {
         }));
         log.0.keep_room(&log.0.state.borrow());
         log.0.note_change();
+        log.0.list_reserved();
         log
     }
 }

@@ -217,6 +217,7 @@ impl<E: Env> Inner<E> {
             return Ok(());
         }
         self.shared.disk.look_again();
+        self.list_reserved();
         match output.file.allocate(write.start, padded + ahead - write.start).await {
             Err(error) if Trouble::of(&error) == Trouble::Device => Err(error),
             _ => Ok(()),

@@ -82,6 +82,8 @@ pub(crate) struct WriteQueue<E: Env> {
     pub is_running: bool,
     /// Its ticket in the [list](super::writeback) of logs with deferred bytes.
     ticket: Option<u64>,
+    /// It is in the [list](super::reserved) of logs with reserved space.
+    pub is_reserving: bool,
     /// The room on the volume that is counted for the unwritten batches.
     pub reserved_bytes: u64,
     /// Bulk that counts as backlog until it is flushed: the end of each append, and its length.

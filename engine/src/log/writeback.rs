@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_lite::future::{or, yield_now};
 
 use super::Inner;
+use super::reserved::Reserving;
 use crate::backlog::Backlog;
 use crate::cache::Cache;
 use crate::env::{Env, Queue};
@@ -42,6 +43,8 @@ pub(crate) struct Writeback<E: Env> {
     /// The task that watches the list owns it, because the logs own this.
     deferred: RefCell<Weak<Deferred<E>>>,
     tickets: Cell<u64>,
+    /// Likewise.
+    pub(super) reserving: RefCell<Weak<Reserving<E>>>,
 }
 
 /// The logs with deferred batches, by a rising ticket. Each comes with the time of its oldest.
@@ -59,6 +62,7 @@ impl<E: Env> Writeback<E> {
             waiting: Rc::default(),
             deferred: RefCell::default(),
             tickets: Cell::new(0),
+            reserving: RefCell::default(),
         })
     }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::Store;
 use engine::batch::{BatchBuilder, NewRecord, check_trusted};
 use engine::config::LogConfig;
 use engine::env::sim::{Sim, SimEnv, seeds};
@@ -121,4 +122,32 @@ fn a_shard_writes_few_blocks_on_an_old_look_and_none_after_another_has_found_the
         };
         node.run(run).expect("it runs");
     }
+}
+
+#[test]
+fn space_that_is_only_reserved_gives_way_to_records() {
+    const TOTAL_BYTES: u64 = 400 << 20;
+    let sim = Sim::new(1);
+    let (env, mut logs) = (sim.node().env(), Vec::new());
+    let disk = env.node().disk();
+    disk.set_capacity(Some(TOTAL_BYTES));
+    let segment_bytes = || {
+        let segments = disk.files().into_iter().filter(|it| it.ends_with(".log"));
+        segments.map(|it| disk.bytes(it.as_ref()).unwrap().len()).sum::<usize>()
+    };
+    env.node().run(async {
+        let store = Store::open(&env, "/data").await.unwrap();
+        for number in 0..10 {
+            logs.push(store.log(&number.to_string()).await.unwrap().log().clone());
+            append(&logs[number], 200_000);
+            logs[number].flush().await.unwrap();
+        }
+        assert!(segment_bytes() > 4_000_000, "each log has reserved space");
+        // Another program takes most of the volume, and one log is still written.
+        disk.set_capacity(Some(disk.used() + (100 << 20)));
+        env.sleep_until(env.now().after(Duration::from_millis(100))).await;
+        append(&logs[0], 5_000);
+        env.sleep_until(env.now().after(Duration::from_secs(1))).await;
+        assert!(segment_bytes() < 2_100_000, "{}", segment_bytes());
+    });
 }
