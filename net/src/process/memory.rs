@@ -27,14 +27,19 @@ fn available(read: impl Fn(&Path) -> Option<String>) -> Option<usize> {
     });
     let mut limits = Vec::from_iter(machine);
     for line in read("/proc/self/cgroup".as_ref()).unwrap_or_default().lines() {
-        let (root, file, group) = match *line.splitn(3, ':').collect::<Vec<_>>() {
-            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
-            [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+        let (root, files, group) = match *line.splitn(3, ':').collect::<Vec<_>>() {
+            // Above `memory.high` the kernel slows the process down until it all but stands.
+            [_, "", group] => ("/sys/fs/cgroup", &["memory.max", "memory.high"][..], group),
+            [_, "memory", group] => {
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"][..], group)
+            }
             _ => continue,
         };
         // A parent's limit holds too. In a container the root is the container's own group.
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        let texts = groups.filter_map(|group| read(&Path::new(root).join(group).join(file)));
+        let paths =
+            groups.flat_map(|it| files.iter().map(move |file| Path::new(root).join(it).join(file)));
+        let texts = paths.filter_map(|path| read(&path));
         limits.extend(texts.filter_map(|text| text.trim().parse::<usize>().ok()));
     }
     limits.into_iter().min()
@@ -58,6 +63,7 @@ fn the_lowest_limit_of_the_machine_and_the_groups_counts() {
     assert_eq!(with(&[group, unlimited]), Some(8_192));
     assert_eq!(with(&[group, unlimited, ("/sys/fs/cgroup/a/memory.max", "4096\n")]), Some(4_096));
     assert_eq!(with(&[group, ("/sys/fs/cgroup/memory.max", "100\n")]), Some(100));
+    assert_eq!(with(&[group, unlimited, ("/sys/fs/cgroup/a/b/memory.high", "99\n")]), Some(99));
     let first_version = ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "7\n");
     assert_eq!(with(&[("/proc/self/cgroup", "3:cpu:/x\n2:memory:/x\n"), first_version]), Some(7));
 }
