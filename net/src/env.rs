@@ -2,8 +2,7 @@
 //! process. [`real`] implements them for a real machine, [`sim`] on a seed. One suite
 //! (`tests/runtime/streams.rs`) runs against each.
 //!
-//! Addresses are numbers here: a name is resolved on a thread of its own
-//! ([`NetEnv::resolve`]), because resolving blocks.
+//! Addresses are numbers here. [`NetEnv::resolve`] finds those of a name, and keeps them.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -13,6 +12,7 @@ use std::ops::Range;
 use engine::env::{Env, Region};
 
 pub mod lane;
+mod names;
 pub mod port;
 pub mod real;
 pub mod sim;
@@ -175,6 +175,11 @@ pub trait NetEnv: Env {
     /// All addresses behind it, in the order in which to try them.
     fn resolve_all(&self, address: &str) -> impl Future<Output = io::Result<Vec<SocketAddr>>> {
         async move { Ok(vec![self.resolve(address).await?]) }
+    }
+    /// Whether a later lookup has shown that `host:port` no longer leads to `peer`.
+    #[doc(hidden)]
+    fn is_outdated(&self, _address: &str, _peer: SocketAddr) -> bool {
+        false
     }
     /// Connects to a peer.
     fn connect(&self, to: SocketAddr) -> impl Future<Output = io::Result<Self::Stream>>;

@@ -105,4 +105,14 @@ pub enum HealingMutant {
     RebuildsUnproven,
     /// The brokers of a copied cluster contact those that its metadata names, before they are heard or fenced.
     JoinsInheritedBrokers,
+    /// Each connection waits for a lookup of its own.
+    NamesNotKept,
+    /// A lifeline that a firewall has reset counts as a sign of death.
+    ResetIsDeath,
+    /// A broker that has lost all its lifelines goes on acknowledging records that only it has.
+    NeverInDoubt,
+    /// A leader takes replicas that refuse or close its connections for dead, and so goes on serving.
+    RefusalIsDeath,
+    /// The writes that wait at a leader when it resigns are left to time out.
+    ResignedLeaderHolds,
 }

@@ -1,19 +1,20 @@
 //! The network of a real machine: how a shard listens, connects, and is linked with the others.
 
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 
-use engine::env::Env;
 use engine::env::real::RealEnv;
 
 use super::NetEnv;
 use super::lane::{LaneRx, LaneTx, lane};
 use super::port::{Accepted, Binding, PortListener};
 
+mod resolver;
 mod ring_socket;
 mod socket;
 mod stream;
 
+use resolver::{NAMES, System};
 pub use stream::RealStream;
 pub(super) use stream::acceptable;
 
@@ -37,8 +38,11 @@ impl NetEnv for RealEnv {
         if let Ok(address) = address.parse() {
             return Ok(vec![address]);
         }
-        let name = address.to_owned();
-        Ok(self.apart(move || name.to_socket_addrs()).await?.collect())
+        NAMES.resolve(self, &System, address).await
+    }
+
+    fn is_outdated(&self, address: &str, peer: SocketAddr) -> bool {
+        NAMES.is_outdated(&System, address, peer)
     }
 
     async fn connect(&self, to: SocketAddr) -> io::Result<RealStream> {

@@ -21,11 +21,13 @@ use engine::env::sim::{End, Node, Random, SimEnv, Stream as RandomStream};
 
 use self::connection::Connection;
 use self::port::Port;
+use self::resolver::{NameServer, names_of};
 use super::NetEnv;
 use super::lane::{LaneRx, LaneTx, lane};
 
 mod connection;
 mod port;
+mod resolver;
 #[cfg(test)]
 mod tests;
 
@@ -46,6 +48,20 @@ struct Link {
     latency_max: Duration,
     bytes_per_second: u64,
     blocked: bool,
+    barrier: Option<Barrier>,
+}
+
+/// A device between two nodes that answers in their place.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub enum Barrier {
+    /// It refuses new connections, and answers each packet of the others with a reset.
+    Firewall,
+    /// A proxy without its way to the other side. It closes all connections, and each new one after accepting it.
+    Proxy,
+    /// A proxy whose process has ended. Its connections are closed, and its port refuses new ones.
+    DeadProxy,
 }
 
 impl Link {
@@ -57,6 +73,7 @@ impl Link {
             latency_max: Duration::from_micros(high),
             bytes_per_second: 1_250_000_000,
             blocked: false,
+            barrier: None,
         }
     }
 }
@@ -75,6 +92,7 @@ struct Network {
     proxied: RefCell<BTreeSet<u64>>,
     /// Each pair of nodes between which bytes were sent, from and to.
     senders: RefCell<BTreeSet<(u64, u64)>>,
+    names: NameServer,
 }
 
 impl SimNet {
@@ -90,6 +108,7 @@ impl SimNet {
             next_port: Cell::new(EPHEMERAL_PORT_MIN),
             proxied: RefCell::default(),
             senders: RefCell::default(),
+            names: NameServer::default(),
         }))
     }
 
@@ -140,11 +159,21 @@ impl SimNet {
         }
     }
 
-    /// Opens every direction again; latencies and rates stay.
+    /// Puts a barrier in one direction.
+    #[doc(hidden)]
+    pub fn obstruct(&self, from: &Node, to: &Node, barrier: Barrier) {
+        self.0.change(from, to, |link| link.barrier = Some(barrier));
+        if barrier != Barrier::Firewall {
+            self.0.connections_between(from, to).iter().for_each(|it| it.end_both());
+        }
+    }
+
+    /// Opens every direction again, and repairs the name server; latencies and rates stay.
     pub fn heal(&self) {
         for link in self.0.links.borrow_mut().values_mut() {
-            link.blocked = false;
+            (link.blocked, link.barrier) = (false, None);
         }
+        self.0.names.faults.take();
     }
 
     /// Sets the latency of one direction: evenly between the two, and one packet in 64 up to ten
@@ -162,17 +191,20 @@ impl SimNet {
 
     /// Resets every connection between two nodes, on both sides at once; says how many.
     pub fn reset(&self, one: &Node, other: &Node) -> usize {
-        let mut connections: Vec<Rc<Connection>> =
-            self.0.connections.borrow().iter().filter_map(Weak::upgrade).collect();
-        let mut pair = [one.number(), other.number()];
-        pair.sort_unstable();
-        connections.retain(|connection| connection.nodes_sorted() == pair);
+        let mut connections = self.0.connections_between(one, other);
         connections.retain(|connection| connection.break_both());
         connections.len()
     }
 }
 
 impl Network {
+    fn connections_between(&self, one: &Node, other: &Node) -> Vec<Rc<Connection>> {
+        let mut pair = [one.number(), other.number()];
+        pair.sort_unstable();
+        let all = self.connections.borrow();
+        all.iter().filter_map(Weak::upgrade).filter(|it| it.nodes_sorted() == pair).collect()
+    }
+
     fn change(&self, from: &Node, to: &Node, change: impl FnOnce(&mut Link)) {
         let way = (from.number(), to.number());
         change(self.links.borrow_mut().entry(way).or_insert_with(|| Link::usual(way.0 == way.1)));
@@ -248,7 +280,14 @@ impl NetEnv for SimEnv {
     }
 
     async fn resolve(&self, address: &str) -> io::Result<SocketAddr> {
-        address.parse().map_err(|_| io::Error::new(io::ErrorKind::NotFound, "there are no names"))
+        match address.parse() {
+            Ok(address) => Ok(address),
+            Err(_) => Ok(names_of(self).resolve(self, self, address).await?[0]),
+        }
+    }
+
+    fn is_outdated(&self, address: &str, peer: SocketAddr) -> bool {
+        names_of(self).is_outdated(self, address, peer)
     }
 
     async fn connect(&self, to: SocketAddr) -> io::Result<SimStream> {

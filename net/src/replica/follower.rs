@@ -263,12 +263,12 @@ impl<E: NetEnv> Upstream<E> {
     async fn hear(&self, mut receiving: Receiving<E>) -> Result<(), LinkError> {
         loop {
             let answer = self.answer(&mut receiving).await?;
-            self.apply(&answer).await?;
+            self.apply(&answer, &receiving).await?;
             answer.leave_to(&self.shard.0.spare);
         }
     }
 
-    async fn apply(&self, answer: &ResponseFrame) -> Result<(), LinkError> {
+    async fn apply(&self, answer: &ResponseFrame, from: &Receiving<E>) -> Result<(), LinkError> {
         let due = self.sent.borrow_mut().pop_front();
         let Sent { number, session, seq, at } = due.ok_or(LinkError::Closed)?;
         answer.expect(number)?;
@@ -278,6 +278,10 @@ impl<E: NetEnv> Upstream<E> {
             return Err(LinkError::Io(std::io::Error::other(why)));
         }
         let parts = decode_answer(&response);
+        // Another broker may have taken over the leader's old address.
+        if parts.iter().any(|it| matches!(it.outcome, Outcome::Failed(_))) && from.is_outdated() {
+            return Err(LinkError::Closed);
+        }
         let bytes = parts
             .iter()
             .map(|it| if let Outcome::Records(Some(all)) = it.outcome { all.len() } else { 0 });

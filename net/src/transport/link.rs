@@ -5,6 +5,7 @@
 //! request. Drop it and reconnect.
 
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use futures_lite::{FutureExt, future};
 use security::zeroize::Zeroizing;
 use security::{Connector, sasl};
 
-use crate::env::NetEnv;
+use crate::env::{NetEnv, Stream};
 use crate::limits::Tenant;
 use crate::transport::channel::Channel;
 use crate::transport::dial::connect_any;
@@ -41,6 +42,8 @@ pub struct Link<E: NetEnv> {
     stream: Channel<E>,
     /// When the SASL session is about to expire. Links do not authenticate again; their users open new ones.
     stale_at: Option<Instant>,
+    /// Its `host:port`, if the host is a name.
+    name: Option<Box<str>>,
     inbox: Inbox,
     next: i32,
 }
@@ -87,7 +90,8 @@ impl<E: NetEnv> Link<E> {
         let connecting = async {
             let stream = Channel::new(connect_any(env, &env.resolve_all(address).await?).await?);
             let inbox = Inbox::new(ANSWER_BYTES_MAX);
-            let mut link = Link { env: env.clone(), stream, stale_at: None, inbox, next: 0 };
+            let name = address.parse::<SocketAddr>().is_err().then(|| address.into());
+            let mut link = Link { env: env.clone(), stream, stale_at: None, name, inbox, next: 0 };
             let secured = link.secure(connector, address).await;
             secured.inspect_err(
                 |error| tracing::warn!(address, %error, "no secure connection to a node"),
@@ -196,9 +200,15 @@ impl<E: NetEnv> Link<E> {
         future::poll_once(&mut read).await.is_none() && self.inbox.is_empty() && !self.is_stale()
     }
 
-    /// Whether its SASL session is about to expire.
+    /// Whether its SASL session is about to expire, or its host's name leads elsewhere by now.
     pub fn is_stale(&self) -> bool {
         self.stale_at.is_some_and(|at| self.env.now() >= at)
+            || is_outdated(&self.env, &self.stream, self.name.as_deref())
+    }
+
+    /// Waits until an idle link ends, and returns why. It may be used again if the wait is given up.
+    pub(crate) async fn ended(&self) -> LinkError {
+        self.stream.read(&mut [0]).await.map_or_else(LinkError::Io, |_| LinkError::Closed)
     }
 
     /// Sends a request. Responses arrive in request order.
@@ -232,6 +242,7 @@ pub struct Sending<E: NetEnv> {
 pub struct Receiving<E: NetEnv> {
     env: E,
     stream: Rc<Channel<E>>,
+    name: Option<Box<str>>,
     inbox: Inbox,
 }
 
@@ -240,7 +251,7 @@ impl<E: NetEnv> Link<E> {
     pub fn split(self) -> (Sending<E>, Receiving<E>) {
         let stream = Rc::new(self.stream);
         let sending = Sending { stream: stream.clone(), next: self.next };
-        (sending, Receiving { env: self.env, stream, inbox: self.inbox })
+        (sending, Receiving { env: self.env, stream, name: self.name, inbox: self.inbox })
     }
 }
 
@@ -281,6 +292,15 @@ impl<E: NetEnv> Receiving<E> {
     ) -> Result<ResponseFrame, LinkError> {
         read_unless_silent(&self.env, &self.stream, &mut self.inbox, spare, within).await
     }
+
+    /// Whether its host's name leads elsewhere by now.
+    pub(crate) fn is_outdated(&self) -> bool {
+        is_outdated(&self.env, &self.stream, self.name.as_deref())
+    }
+}
+
+fn is_outdated<E: NetEnv>(env: &E, stream: &Channel<E>, name: Option<&str>) -> bool {
+    name.is_some_and(|name| env.is_outdated(name, stream.socket.peer()))
 }
 
 async fn read_unless_silent<E: NetEnv>(

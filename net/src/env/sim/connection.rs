@@ -20,7 +20,7 @@ use std::time::Duration;
 use engine::env::Region;
 use engine::time::Instant;
 
-use super::Network;
+use super::{Barrier, Network};
 use crate::env::Stream;
 
 /// Bytes that one packet carries at most (large, as with segmentation offload).
@@ -136,6 +136,15 @@ impl Connection {
         was_open
     }
 
+    /// Closes it towards both sides in good order, as a proxy between them does.
+    pub(super) fn end_both(&self) {
+        for side in self.sides.borrow_mut().iter_mut() {
+            (side.ended, side.forgotten) = (true, true);
+            side.in_flight.clear();
+            side.wake_all();
+        }
+    }
+
     /// Whether packets from this side get through now.
     fn passes(&self, from: usize) -> bool {
         self.network.passes(self.nodes[from], self.nodes[1 - from])
@@ -172,6 +181,12 @@ impl Connection {
             // Packets that had left the machine are not sent again.
             self.sides.borrow_mut()[from].in_flight.clear();
             return;
+        }
+        let barrier = self.network.link(self.nodes[from], self.nodes[1 - from]).barrier;
+        if barrier == Some(Barrier::Firewall) {
+            let side = &mut self.sides.borrow_mut()[from];
+            side.forgotten = true;
+            return side.broke(io::ErrorKind::ConnectionReset);
         }
         if !self.passes(from) {
             self.sides.borrow_mut()[from].stalled = Some(self.network.executor.now());
@@ -227,8 +242,8 @@ impl Connection {
                     side.broke(io::ErrorKind::ConnectionReset);
                     false
                 }
-                _ if side.broken => false,
                 _ if side.forgotten => true,
+                _ if side.broken => false,
                 Packet::Bytes(_) if side.closed => true,
                 Packet::Bytes(bytes) => {
                     side.arrived.extend(bytes);

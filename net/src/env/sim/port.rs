@@ -12,7 +12,7 @@ use std::time::Duration;
 use engine::env::sim::Node;
 
 use super::connection::{Connection, SimStream};
-use super::{Network, SimNet, number_of};
+use super::{Barrier, Network, SimNet, number_of};
 use crate::env::Listener;
 
 /// Connections that may wait at one shard's listener; more get no reply (Linux: the backlog).
@@ -179,13 +179,21 @@ impl Dial {
     /// The first packet has arrived.
     fn knock(self: Rc<Self>, far: u64, wait: Duration) {
         let network = self.network.clone();
-        if !network.passes(far, self.from) {
+        let barriers =
+            [(self.from, far), (far, self.from)].map(|(a, b)| network.link(a, b).barrier);
+        if !network.passes(far, self.from) || barriers == [None, Some(Barrier::Firewall)] {
             return self.again(wait);
         }
         let back = network.latency(far, self.from);
-        let waiting = network.ports.borrow_mut().get_mut(&self.to).map(Port::deal);
-        // The proxy's queue is dropped at once, and its end of the connection with it.
-        let waiting = waiting.or_else(|| network.proxied.borrow().contains(&far).then(Rc::default));
+        let listening = || network.ports.borrow_mut().get_mut(&self.to).map(Port::deal);
+        // A proxy's queue is dropped at once, and its end of the connection with it.
+        let waiting = match barriers[0] {
+            None => {
+                listening().or_else(|| network.proxied.borrow().contains(&far).then(Rc::default))
+            }
+            Some(Barrier::Proxy) => Some(Rc::default()),
+            Some(Barrier::Firewall | Barrier::DeadProxy) => None,
+        };
         let Some(waiting) = waiting else {
             let refused = io::ErrorKind::ConnectionRefused;
             return network.after(back, move || self.done(Err(refused.into())));

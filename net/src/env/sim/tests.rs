@@ -335,3 +335,29 @@ fn the_network_repeats_with_its_seed() {
     assert_eq!(run(1), run(1));
     assert_ne!(run(1), run(2));
 }
+
+#[test]
+fn only_the_first_use_of_a_name_waits_for_a_slow_lookup() {
+    let World { sim, net, near, far, to } = World::new(1);
+    let (env, slow) = (near.env(), Duration::from_secs(2));
+    let resolve = |address: &str| {
+        let begun = sim.now();
+        let found = near.run(env.resolve(address)).unwrap().ok();
+        (found, sim.now().since(begun) >= slow)
+    };
+    net.set_name("far", &far);
+    net.slow_lookups(&near, slow, false);
+    assert_eq!([resolve("far:9092"), resolve("other:1")], [(Some(to), true), (None, true)]);
+    net.slow_lookups(&near, slow, true);
+    for _ in 0..3 {
+        assert_eq!(resolve("far:9092"), (Some(to), false), "a failure keeps the address");
+        sim.run_for(2 * slow);
+    }
+    net.heal();
+    net.set_name("far", &near);
+    assert!(!env.is_outdated("far:9092", to), "it has only begun to look");
+    sim.run_for(2 * slow);
+    assert!(env.is_outdated("far:9092", to));
+    net.set_name("far", &far);
+    assert_eq!(resolve("far:9092"), (Some(to), false), "a quick lookup is waited for");
+}
