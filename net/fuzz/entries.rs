@@ -59,6 +59,7 @@ use net::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use net::wire::join_group::{JoinGroupRequest, JoinGroupResponse};
 use net::wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
+use net::wire::lifeline::{LifelineRequest, LifelineResponse};
 use net::wire::links::{
     AlterLinkRequest, AlterLinkResponse, DescribeLinksRequest, DescribeLinksResponse,
 };
@@ -255,7 +256,7 @@ entries! {
         StreamsGroupHeartbeatRequest<'_>, StreamsGroupDescribeRequest<'_>,
         DescribeShareGroupOffsetsRequest<'_>, AlterShareGroupOffsetsRequest<'_>,
         DeleteShareGroupOffsetsRequest<'_>, QuorumRequest<'_>, ControlRequest<'_>,
-        MetadataFetchRequest, QuorumChangeRequest<'_>,
+        MetadataFetchRequest, QuorumChangeRequest<'_>, LifelineRequest,
         ShareStoreRequest<'_>, ShareInspectRequest<'_>, DeadLettersRequest<'_>, ReadReplicaRequest,
         DescribeLinksRequest, AlterLinkRequest<'_>, DescribeHealthRequest, StartScrubRequest,
         ListStoredTopicsRequest<'_>, RestoreTopicRequest<'_>,
@@ -291,7 +292,7 @@ entries! {
         StreamsGroupHeartbeatResponse<'_>, StreamsGroupDescribeResponse<'_>,
         DescribeShareGroupOffsetsResponse<'_>, AlterShareGroupOffsetsResponse<'_>,
         DeleteShareGroupOffsetsResponse<'_>, QuorumResponse<'_>,
-        ControlResponse<'_>, MetadataFetchResponse<'_>, QuorumChangeResponse<'_>,
+        ControlResponse<'_>, MetadataFetchResponse<'_>, QuorumChangeResponse<'_>, LifelineResponse,
         ShareStoreResponse<'_>, ShareInspectResponse<'_>, DeadLettersResponse, ReadReplicaResponse<'_>,
         DescribeLinksResponse<'_>, AlterLinkResponse<'_>, DescribeHealthResponse<'_>,
         StartScrubResponse, ListStoredTopicsResponse<'_>, RestoreTopicResponse<'_>,

@@ -10,6 +10,7 @@ mod deaths;
 mod isolation;
 mod isr_changes;
 pub mod lifecycle;
+pub(crate) mod lifelines;
 pub mod metadata;
 pub(crate) mod report;
 pub mod upgrade;

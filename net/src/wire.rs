@@ -86,6 +86,8 @@ pub mod heartbeat;
 pub mod init_producer_id;
 pub mod join_group;
 pub mod leave_group;
+#[doc(hidden)]
+pub mod lifeline;
 pub mod links;
 pub mod list_config_resources;
 pub mod list_groups;

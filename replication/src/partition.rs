@@ -409,6 +409,21 @@ impl<E: Env> Partition<E> {
         self.0.log.appended()
     }
 
+    /// Ends the waits of all tickets so far, as the end of the leadership would. The role stays.
+    #[doc(hidden)]
+    pub fn abandon_tickets(&self) {
+        let partition = &self.0;
+        partition.latest.take().take();
+        partition.ended.take().set(true);
+        partition.log.abandon_written();
+        for watch in [&partition.high_watermark, &partition.stable] {
+            let old = watch.borrow().clone();
+            if !old.is_closed() {
+                watch.replace(Watch::new(old.value())).close();
+            }
+        }
+    }
+
     /// Tracks whether the records now in the log become committed.
     pub fn commit(&self) -> Commit {
         let ended = self.0.ended.borrow().clone();

@@ -207,7 +207,8 @@ pub async fn start<E: NetEnv>(
         1 => Acks::Leader,
         _ => Acks::All,
     };
-    let timeout = (acks == Acks::All).then(|| deadline::wait(request.timeout_ms));
+    let may_wait = acks == Acks::All || acks == Acks::Leader && shard.metadata.is_in_doubt.get();
+    let timeout = may_wait.then(|| deadline::wait(request.timeout_ms));
     let mut produce = Produce {
         version,
         correlation_id,

@@ -71,6 +71,9 @@ pub(crate) struct Resignation {
     pub successor: Option<(Option<BrokerId>, LeaderEpoch)>,
 }
 
+/// The voters, each with the `host:port` of its controller listener.
+pub(crate) type Voters = Vec<(BrokerId, String)>;
+
 pub(crate) type Resignations = BTreeMap<TopicPartition, Resignation>;
 
 /// A shard's view of the cluster, and its way to the controller.
@@ -88,7 +91,11 @@ pub(crate) struct MetadataView {
     pub dynamic: RefCell<Rc<Dynamic>>,
     /// Empty unless this broker is cut off.
     pub resignations: RefCell<Option<Arc<Resignations>>>,
+    /// Whether the controller may have taken this broker for dead.
+    pub is_in_doubt: Cell<bool>,
     pub control: RefCell<Option<Control>>,
+    /// On shard 0.
+    pub voters: RefCell<Option<Box<dyn Fn() -> Voters>>>,
     /// On shard 0 of a node with a vote.
     pub quorum_status: RefCell<Option<QuorumStatus>>,
 }
@@ -145,7 +152,9 @@ impl<E: NetEnv> ShardContext<E> {
                 added: Watch::new(0),
                 dynamic: RefCell::new(Rc::new(dynamic)),
                 resignations: RefCell::new(None),
+                is_in_doubt: Cell::new(false),
                 control: RefCell::new(None),
+                voters: RefCell::new(None),
                 quorum_status: RefCell::new(None),
             },
             stores,

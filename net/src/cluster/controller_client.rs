@@ -52,6 +52,8 @@ pub struct Controllers<E: NetEnv> {
     /// Ids and addresses: first the configured controllers, then those that they name. The list
     /// only grows. A controller that has moved is found at its new address.
     voters: RefCell<Vec<(BrokerId, String)>>,
+    /// The ids that a controller has last named as the voters; none before that.
+    current: RefCell<BTreeSet<BrokerId>>,
     /// Indexes of those that were not reached since the voters were last asked for. They may have moved.
     unreached: RefCell<BTreeSet<usize>>,
     /// Index of the one that led last, or that is tried next.
@@ -97,6 +99,7 @@ impl<E: NetEnv> Controllers<E> {
             connector,
             me,
             voters,
+            current: RefCell::default(),
             unreached: RefCell::default(),
             leader: Cell::new(0),
             idle: RefCell::default(),
@@ -114,6 +117,13 @@ impl<E: NetEnv> Controllers<E> {
         self.voters.borrow()[at].1.clone()
     }
 
+    /// The voters with their addresses, as far as this broker knows.
+    pub(super) fn voters(&self) -> Vec<(BrokerId, String)> {
+        let (mut voters, current) = (self.voters.borrow().clone(), self.current.borrow());
+        voters.retain(|(id, _)| current.is_empty() || current.contains(id));
+        voters
+    }
+
     /// The number of the voter after `at`.
     pub(super) fn after(&self, at: usize) -> usize {
         at.wrapping_add(1) % self.voters.borrow().len()
@@ -127,6 +137,7 @@ impl<E: NetEnv> Controllers<E> {
         let request = DescribeQuorumRequest { topics: (&topics).into() };
         let answer = link.call(&request, 2, DECIDE_MAX).await?;
         let response: DescribeQuorumResponse<'_> = answer.decode(2)?;
+        self.current.replace(response.nodes.iter().map(|it| BrokerId(it.node_id)).collect());
         for node in response.nodes.iter() {
             let Some(listener) = node.listeners.first() else { continue };
             let (id, address) = (BrokerId(node.node_id), listener.address());

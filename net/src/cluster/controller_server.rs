@@ -47,6 +47,7 @@ use crate::transport::link::{Link, LinkError};
 use crate::wire::apis::API_VERSIONS;
 use crate::wire::control::{ControlRequest, ControlResponse};
 use crate::wire::health::DescribeHealthRequest;
+use crate::wire::lifeline::{LifelineRequest, LifelineResponse};
 use crate::wire::metadata_fetch::{MetadataFetchRequest, MetadataFetchResponse};
 use crate::wire::quorum::{QuorumRequest, QuorumResponse};
 use crate::wire::quorum_change::{QuorumChangeRequest, QuorumChangeResponse};
@@ -91,8 +92,12 @@ struct Server<E: NetEnv> {
 /// The node at the other end of a conversation, as far as its requests have shown.
 #[derive(Default)]
 struct Caller {
-    broker: Cell<Option<BrokerId>>,
-    is_voter: Cell<bool>,
+    /// The number of the connection.
+    connection: u64,
+    /// The node whose lifeline it is.
+    lifeline: Cell<Option<BrokerId>>,
+    /// Whether the other end has closed it in good order.
+    has_closed: Cell<bool>,
 }
 
 /// Accepts other nodes until `stopping` is raised to 1, then waits for pending responses.
@@ -103,9 +108,8 @@ pub async fn serve<E: NetEnv>(
     metadata: Metadata<E>,
     stopping: Watch,
 ) {
-    let peer_listener = options.broker.cluster.as_ref().map(|it| it.peer_listener.clone());
     let server = Rc::new(Server {
-        deaths: Deaths::begin(&env, &metadata, peer_listener),
+        deaths: Deaths::begin(&env, &metadata, &options),
         key: env.random(),
         env,
         metadata,
@@ -115,7 +119,7 @@ pub async fn serve<E: NetEnv>(
         handshakes: Handshakes::default(),
         accepted: std::array::from_fn(|_| Watch::new(0)),
     });
-    loop {
+    for connection in 0.. {
         let stopped = async {
             let _ = server.stopping.reach(1).await;
             None
@@ -136,15 +140,12 @@ pub async fn serve<E: NetEnv>(
         let Some(pass) = server.gate.enter() else { break };
         let talking = server.clone();
         server.env.spawn(Queue::Replication, async move {
-            let (peer, caller) = (stream.peer(), Caller::default());
+            let (peer, caller) = (stream.peer(), Caller { connection, ..Caller::default() });
             if let Err(why) = talking.converse(&Channel::new(stream), &caller).await {
                 tracing::debug!(%peer, why, "the conversation with a node ended");
             }
-            if talking.stopping.value() == 0 {
-                caller.broker.get().into_iter().for_each(|id| talking.deaths.on_broker_closed(id));
-                if caller.is_voter.get() {
-                    talking.deaths.on_voter_closed();
-                }
+            if let Some(node) = caller.lifeline.get().filter(|_| talking.stopping.value() == 0) {
+                talking.deaths.on_ended(node, connection, caller.has_closed.get());
             }
             drop(pass);
         });
@@ -188,7 +189,10 @@ impl<E: NetEnv> Server<E> {
                     break frame;
                 }
                 match self.before(deadline, channel.receive(&mut inbox)).await? {
-                    0 => return Ok(()),
+                    0 => {
+                        caller.has_closed.set(true);
+                        return Ok(());
+                    }
                     count => inbox.filled(count),
                 }
             };
@@ -283,15 +287,13 @@ impl<E: NetEnv> Server<E> {
         match header.api.key {
             QuorumRequest::KEY => {
                 let request = QuorumRequest::decode(&mut reader, version).map_err(malformed)?;
-                caller.is_voter.set(true);
                 let message = self.metadata.receive(request.message).await;
                 Ok(QuorumResponse { message: message.into() }.encode(version, number))
             }
             ControlRequest::KEY => {
                 let request = ControlRequest::decode(&mut reader, version).map_err(malformed)?;
-                let decided = async {
-                    Ok(self.decide(caller, request.request).await.encode(version, number))
-                };
+                let decided =
+                    async { Ok(self.decide(request.request).await.encode(version, number)) };
                 let abandoned = async {
                     self.env.sleep_until(self.env.now().after(DECIDE_MAX)).await;
                     Err("the broker has stopped waiting for the decision".to_owned())
@@ -307,6 +309,14 @@ impl<E: NetEnv> Server<E> {
                 let request =
                     QuorumChangeRequest::decode(&mut reader, version).map_err(malformed)?;
                 Ok(self.change(&request).await.encode(version, number))
+            }
+            LifelineRequest::KEY => {
+                let request = LifelineRequest::decode(&mut reader, version).map_err(malformed)?;
+                // A connection has one owner, so that its end removes all that it has left.
+                let node = caller.lifeline.get().unwrap_or(BrokerId(request.node_id));
+                caller.lifeline.set(Some(node));
+                self.deaths.on_lifeline(node, caller.connection);
+                Ok(LifelineResponse { node_id: self.options.me.0 }.encode(version, number))
             }
             key if controller_admin::SERVED.contains(&key) => {
                 let image = self.metadata.image().into();
@@ -324,7 +334,7 @@ impl<E: NetEnv> Server<E> {
         }
     }
 
-    async fn decide(&self, caller: &Caller, bytes: &[u8]) -> ControlResponse<'static> {
+    async fn decide(&self, bytes: &[u8]) -> ControlResponse<'static> {
         let request = match Request::decode(bytes) {
             Ok(request) => request,
             Err(error) => {
@@ -334,7 +344,7 @@ impl<E: NetEnv> Server<E> {
             }
         };
         if let Request::Heartbeat(heartbeat) = &request {
-            caller.broker.set(Some(heartbeat.broker));
+            self.deaths.on_heartbeat(heartbeat.broker);
             Report::behind(bytes).into_iter().for_each(|report| self.metadata.on_report(report));
         }
         let failed = |error_code| ControlResponse { error_code, ..Default::default() };

@@ -1,12 +1,18 @@
-//! A controller notices a dead process at once: its connection closes, and its port then refuses a new one. Timeouts remain
-//! for a node that is silent.
+//! A voter notices a dead process long before its session ends. Firewalls and proxies imitate each single sign of a death,
+//! so it takes all three:
 //!
-//! A firewall may refuse, too. So a broker's refusal counts only at an address that this controller has reached in the
-//! same session. Each voter keeps those addresses, because the broker may die together with the active controller.
+//! 1. The node's newest [lifeline](super::lifelines) was closed in good order.
+//! 2. Its port refuses connections. For a broker that counts only at an address that this voter has reached in the same
+//!    session. Each voter keeps those addresses, because the broker may die together with the active controller.
+//! 3. No heartbeat and no new lifeline arrives within a short grace period.
+//!
+//! A proxy that dies before a live broker gives all three. That broker knows it, and stops making promises that its
+//! successor could break ([`super::isolation`]). Timeouts remain for a node that is silent.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,8 +22,10 @@ use coordinator::metadata::Metadata;
 use engine::env::Queue;
 use engine::ids::{BrokerEpoch, BrokerId, Offset};
 use engine::mutants::is_active;
+use engine::time::Instant;
 use futures_lite::future;
 
+use crate::broker::shard::Options;
 use crate::env::{NetEnv, Stream};
 use crate::transport::dial::connect_any;
 
@@ -28,6 +36,9 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const DIALS_MAX: u32 = 4;
 /// How often the controller is told of a death until it has fenced the broker.
 const REPEAT: Duration = Duration::from_millis(100);
+/// The grace period is this part of a session, and no longer than that time.
+const GRACES_PER_SESSION: u32 = 16;
+const GRACE_MAX: Duration = Duration::from_millis(250);
 
 /// The watch of one voter.
 pub(super) struct Deaths<E: NetEnv> {
@@ -35,49 +46,89 @@ pub(super) struct Deaths<E: NetEnv> {
     metadata: Metadata<E>,
     /// The listener that brokers use among each other, if this node knows its name.
     peer_listener: Option<String>,
+    session: Duration,
     /// The session of each broker, with the address at which it was reached.
-    reached: RefCell<BTreeMap<BrokerId, (BrokerEpoch, Option<String>)>>,
-    /// The brokers that are being checked; `None` stands for the active controller.
-    checking: RefCell<BTreeSet<Option<BrokerId>>>,
+    reached: RefCell<BTreeMap<BrokerId, (BrokerEpoch, Option<SocketAddr>)>>,
+    lifelines: RefCell<BTreeMap<BrokerId, Lifeline>>,
+}
+
+/// The newest lifeline of a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lifeline {
+    /// With the number of its connection.
+    Open(u64),
+    /// The node has closed it at that time, and nothing was heard of it since.
+    Closed(Instant),
 }
 
 impl<E: NetEnv> Deaths<E> {
     /// Begins to follow the brokers, until the metadata is closed.
-    pub fn begin(env: &E, metadata: &Metadata<E>, peer_listener: Option<String>) -> Rc<Deaths<E>> {
-        let (env, metadata) = (env.clone(), metadata.clone());
-        let (reached, checking) = Default::default();
-        let deaths = Rc::new(Deaths { env, metadata, peer_listener, reached, checking });
+    pub fn begin(env: &E, metadata: &Metadata<E>, options: &Options) -> Rc<Deaths<E>> {
+        let deaths = Rc::new(Deaths {
+            env: env.clone(),
+            metadata: metadata.clone(),
+            peer_listener: options.broker.cluster.as_ref().map(|it| it.peer_listener.clone()),
+            session: options.broker.topics.session_timeout.unwrap_or(PATIENCE),
+            reached: RefCell::default(),
+            lifelines: RefCell::default(),
+        });
         deaths.env.spawn(Queue::Replication, deaths.clone().follow());
         deaths
     }
 
-    /// A connection has ended that carried a broker's heartbeats.
-    pub fn on_broker_closed(self: &Rc<Self>, broker: BrokerId) {
-        self.check(Some(broker));
+    /// A node has named a connection as its lifeline.
+    pub fn on_lifeline(&self, node: BrokerId, connection: u64) {
+        self.lifelines.borrow_mut().insert(node, Lifeline::Open(connection));
     }
 
-    /// A connection has ended that carried messages of the quorum.
-    pub fn on_voter_closed(self: &Rc<Self>) {
-        self.check(None);
+    /// A broker's heartbeat has arrived.
+    pub fn on_heartbeat(&self, broker: BrokerId) {
+        let mut lifelines = self.lifelines.borrow_mut();
+        if matches!(lifelines.get(&broker), Some(Lifeline::Closed(_))) {
+            lifelines.remove(&broker);
+        }
+    }
+
+    /// A lifeline has ended: by the node's own close, or in any other way.
+    pub fn on_ended(self: &Rc<Self>, node: BrokerId, connection: u64, is_closed: bool) {
+        if self.lifelines.borrow().get(&node) != Some(&Lifeline::Open(connection)) {
+            return;
+        }
+        self.lifelines.borrow_mut().remove(&node);
+        let is_sign = is_closed || is_active(HealingMutant::ResetIsDeath);
+        if !is_sign || is_active(HealingMutant::DeathGoesUnnoticed) {
+            return;
+        }
+        let (deaths, at) = (self.clone(), self.env.now());
+        self.lifelines.borrow_mut().insert(node, Lifeline::Closed(at));
+        self.env.spawn(Queue::Replication, async move {
+            future::zip(deaths.check_broker(node, at), deaths.check_leader(node, at)).await;
+            deaths
+                .lifelines
+                .borrow_mut()
+                .retain(|id, it| (*id, *it) != (node, Lifeline::Closed(at)));
+        });
+    }
+
+    /// Whether nothing was heard of a node since it closed its lifeline `at` that time. After a session, timeouts decide.
+    fn is_suspect(&self, node: BrokerId, at: Instant) -> bool {
+        self.lifelines.borrow().get(&node) == Some(&Lifeline::Closed(at))
+            && self.env.now().since(at) < self.session
     }
 
     async fn follow(self: Rc<Self>) {
-        let (me, mut next, mut was_active) = (self.metadata.status().me, Offset::ZERO, false);
+        let (me, mut next) = (self.metadata.status().me, Offset::ZERO);
         while let Ok(image) = self.metadata.at_least(next).await {
             next = image.offset().plus(1);
             self.reached.borrow_mut().retain(|id, (epoch, _)| {
                 image.broker(*id).is_some_and(|it| it.epoch == *epoch && !it.fenced)
             });
-            let is_active = self.metadata.controller() == Some(me);
             for broker in image.brokers().filter(|it| !it.fenced && it.id != me) {
                 if !self.reached.borrow().contains_key(&broker.id) {
                     self.reached.borrow_mut().insert(broker.id, (broker.epoch, None));
                     self.env.spawn(Queue::Background, self.clone().reach(Broker::clone(broker)));
-                } else if is_active && !was_active {
-                    self.check(Some(broker.id));
                 }
             }
-            was_active = is_active;
         }
     }
 
@@ -90,61 +141,69 @@ impl<E: NetEnv> Deaths<E> {
                     true => format!("[{}]:{}", endpoint.host, endpoint.port),
                     false => format!("{}:{}", endpoint.host, endpoint.port),
                 };
-                if self.dial(&address).await.is_ok() {
+                let Ok(addresses) = self.env.resolve_all(&address).await else { continue };
+                if let Ok(stream) = self.in_time(connect_any(&self.env, &addresses)).await {
                     let mut reached = self.reached.borrow_mut();
                     let known = reached.get_mut(&broker.id).filter(|it| it.0 == broker.epoch);
-                    return known.into_iter().for_each(|it| it.1 = Some(address.clone()));
+                    return known.into_iter().for_each(|it| it.1 = Some(stream.peer()));
                 }
             }
-            self.env.sleep_until(self.env.now().after(PATIENCE)).await;
+            self.sleep(PATIENCE).await;
         }
     }
 
-    fn check(self: &Rc<Self>, broker: Option<BrokerId>) {
-        if is_active(HealingMutant::DeathGoesUnnoticed)
-            || !self.checking.borrow_mut().insert(broker)
-        {
-            return;
-        }
-        let deaths = self.clone();
-        self.env.spawn(Queue::Replication, async move {
-            match broker {
-                Some(broker) => deaths.check_broker(broker).await,
-                None => deaths.check_leader().await,
-            }
-            deaths.checking.borrow_mut().remove(&broker);
-        });
-    }
-
-    async fn check_broker(&self, id: BrokerId) {
-        // A controller that has just been elected takes no news before its first entry is committed.
-        for _ in 0..PATIENCE.div_duration_f32(REPEAT) as u32 {
-            let Some((epoch, Some(address))) = self.reached.borrow().get(&id).cloned() else {
+    async fn check_broker(&self, id: BrokerId, at: Instant) {
+        self.sleep(GRACE_MAX.min(self.session / GRACES_PER_SESSION)).await;
+        let (me, mut pause) = (self.metadata.status().me, REPEAT);
+        while self.is_suspect(id, at) {
+            let Some((epoch, Some(address))) = self.reached.borrow().get(&id).copied() else {
                 return;
             };
-            if !self.refuses(&address).await {
-                return;
+            let seen = self.metadata.image().offset();
+            if self.metadata.controller() != Some(me) {
+                // An election brings a new image.
+                let elected = async { self.metadata.newer_than(seen).await.is_ok() };
+                let due = async {
+                    self.sleep(REPEAT).await;
+                    true
+                };
+                if !future::or(elected, due).await {
+                    return;
+                }
+            } else if self.refuses(&[address]).await && self.is_suspect(id, at) {
+                // A controller that has just been elected takes no news before its first entry is committed.
+                self.metadata.on_broker_death(id, epoch);
+                let changed = async { _ = self.metadata.newer_than(seen).await };
+                future::or(changed, self.sleep(REPEAT)).await;
+                self.sleep(REPEAT / 10).await;
+            } else {
+                self.sleep(pause).await;
+                pause = PATIENCE.min(2 * pause);
             }
-            self.metadata.on_broker_death(id, epoch);
-            self.env.sleep_until(self.env.now().after(REPEAT)).await;
         }
     }
 
-    async fn check_leader(&self) {
-        let status = self.metadata.status();
-        let leader =
-            status.voters.iter().find(|it| Some(it.id) == status.leader && it.id != status.me);
-        if let Some(leader) = leader
-            && self.refuses(&leader.endpoint).await
-        {
-            self.metadata.on_leader_death(leader.id).await;
+    /// It needs no grace period: an election loses nothing, and a majority must have seen the death.
+    async fn check_leader(&self, id: BrokerId, at: Instant) {
+        let mut pause = REPEAT;
+        while self.is_suspect(id, at) && self.metadata.controller() == Some(id) {
+            let status = self.metadata.status();
+            let Some(leader) = status.voters.iter().find(|it| it.id == id) else { return };
+            if let Ok(addresses) = self.env.resolve_all(&leader.endpoint).await
+                && self.refuses(&addresses).await
+                && self.is_suspect(id, at)
+            {
+                return self.metadata.on_leader_death(id).await;
+            }
+            self.sleep(pause).await;
+            pause = PATIENCE.min(2 * pause);
         }
     }
 
-    /// Whether no process listens at an address.
-    async fn refuses(&self, address: &str) -> bool {
+    /// Whether no process listens at these addresses.
+    async fn refuses(&self, addresses: &[SocketAddr]) -> bool {
         for _ in 0..DIALS_MAX {
-            let stream = match self.dial(address).await {
+            let stream = match self.in_time(connect_any(&self.env, addresses)).await {
                 Ok(stream) => stream,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionReset => continue,
                 Err(error) => return error.kind() == io::ErrorKind::ConnectionRefused,
@@ -157,14 +216,13 @@ impl<E: NetEnv> Deaths<E> {
         false
     }
 
-    async fn dial(&self, address: &str) -> io::Result<E::Stream> {
-        self.in_time(async { connect_any(&self.env, &self.env.resolve_all(address).await?).await })
-            .await
+    async fn sleep(&self, time: Duration) {
+        self.env.sleep_until(self.env.now().after(time)).await;
     }
 
     async fn in_time<T>(&self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let late = async {
-            self.env.sleep_until(self.env.now().after(PATIENCE)).await;
+            self.sleep(PATIENCE).await;
             Err(io::ErrorKind::TimedOut.into())
         };
         future::or(Box::pin(work), late).await

@@ -6,32 +6,39 @@
 //! |---|---|
 //! | one names a later leader epoch | is given up, and clients are told that leader |
 //! | one answers and knows of no successor | is served: only the quorum is gone |
-//! | all that could be elected refuse connections | is served: they are dead |
 //! | none answers, and one that could be elected is silent for another session | is given up until one answers |
+//!
+//! A refused or closed connection counts as silence: firewalls and proxies do that for live brokers, too.
+//!
+//! A broker that has lost all its [lifelines](super::lifelines) may have been taken for dead, long before its session ends.
+//! It is then in doubt, and acknowledges a write with acks=1 only when the followers have it.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinator::cluster::Partition;
-use coordinator::controller::HealingMutant;
+use coordinator::controller::{HealingMutant, is_internal};
 use engine::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::mutants::is_active;
 use engine::time::Instant;
+use futures_lite::future;
 
 use crate::broker::concurrency::together;
 use crate::broker::context::{Resignation, Resignations};
 use crate::broker::deadline::in_time;
 use crate::broker::shard::Shard;
+use crate::cluster::lifelines::Lifelines;
 use crate::env::NetEnv;
 use crate::transport::link::LinkError;
 use crate::wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
 
 /// The first version of Metadata that takes topic ids.
 const METADATA_VERSION: i16 = 12;
+/// A replica that fails at once is asked so often in a session.
+const ATTEMPTS_PER_SESSION: u32 = 8;
 
 /// The last contact with the controller. It counts once this broker has the metadata of that moment.
 pub(super) struct Contact {
@@ -42,7 +49,8 @@ pub(super) struct Contact {
 /// Another broker's answer.
 enum Peer {
     Silent,
-    Refuses,
+    /// It was not asked: the last metadata has it fenced, or not at all.
+    Down,
     /// The leaders and epochs that it knows, if it takes this broker for fenced, or this one has resigned.
     Answers(BTreeMap<TopicPartition, (Option<BrokerId>, LeaderEpoch)>),
 }
@@ -79,7 +87,13 @@ pub(super) async fn watch<E: NetEnv>(shard: &Shard<E>, contact: &Contact) {
         let is_silent = || env.now().since(contact.last(shard)) >= session;
         let mut now = Resignations::new();
         if is_silent() {
-            now = Box::pin(survey(shard, session, &resigned)).await;
+            let heard = async {
+                while is_silent() {
+                    env.sleep_until(env.now().after(broker.heartbeat)).await;
+                }
+                Resignations::new()
+            };
+            now = future::or(Box::pin(survey(shard, session, &resigned)), heard).await;
         }
         if !is_silent() {
             now.clear();
@@ -101,6 +115,41 @@ pub(super) async fn watch<E: NetEnv>(shard: &Shard<E>, contact: &Contact) {
     }
 }
 
+/// Watches the lifelines, for ever. The doubt ends with a contact that is clearly later than the return of a lifeline. It also
+/// ends after a session, when the loss has become an ordinary silence.
+pub(super) async fn doubt<E: NetEnv>(
+    shard: &Shard<E>,
+    contact: &Contact,
+    lifelines: &Lifelines<E>,
+) {
+    let (env, broker) = (shard.env(), &shard.options().broker);
+    let Some(session) = broker.topics.session_timeout else { return };
+    let set = |is_in_doubt| {
+        shard.metadata.is_in_doubt.set(is_in_doubt);
+        shard.call_others(move |shard| shard.metadata.is_in_doubt.set(is_in_doubt));
+    };
+    let mut seen = 0;
+    while lifelines.losses.reach(seen + 1).await.is_ok() {
+        seen = lifelines.losses.value();
+        if lifelines.up_since().is_some() || is_active(HealingMutant::NeverInDoubt) {
+            continue;
+        }
+        tracing::info!(
+            "all connections to the other controllers have ended: acks=1 waits for followers"
+        );
+        set(true);
+        let mut until = env.now().after(session);
+        let is_later = |back: Instant| contact.last(shard) > back.after(broker.heartbeat);
+        while env.now() < until && !lifelines.up_since().is_some_and(is_later) {
+            env.sleep_until(env.now().after(broker.heartbeat / 2)).await;
+            if std::mem::replace(&mut seen, lifelines.losses.value()) != seen {
+                until = env.now().after(session);
+            }
+        }
+        set(false);
+    }
+}
+
 fn publish<E: NetEnv>(shard: &Shard<E>, before: &Resignations, now: &Resignations) {
     match (before.is_empty(), now.is_empty()) {
         (true, _) => tracing::error!(
@@ -112,8 +161,25 @@ fn publish<E: NetEnv>(shard: &Shard<E>, before: &Resignations, now: &Resignation
     }
     shard.options().metrics.health.resigned.store(now.len() as u64, Ordering::Relaxed);
     let now = (!now.is_empty()).then(|| Arc::new(now.clone()));
+    resign(shard, now.clone());
+    shard.call_others(|shard| resign(shard, now));
+}
+
+/// Also answers the writes that wait on this shard, because their clients do not move before.
+fn resign<E: NetEnv>(shard: &Shard<E>, now: Option<Arc<Resignations>>) {
     shard.metadata.resignations.replace(now.clone());
-    shard.call_others(|shard| drop(shard.metadata.resignations.replace(now)));
+    if is_active(HealingMutant::ResignedLeaderHolds) {
+        return;
+    }
+    let image = shard.image();
+    // A coordinator's own writes must end with its leadership, and no sooner.
+    let is_of_clients = |id: &&TopicPartition| {
+        image.topic_by_id(id.topic).is_some_and(|topic| !is_internal(&topic.name))
+    };
+    let ids = now.iter().flat_map(|it| it.keys()).filter(is_of_clients);
+    for partition in ids.filter_map(|id| shard.partitions().opened(*id)) {
+        partition.abandon_tickets();
+    }
 }
 
 /// Asks the other replicas, and returns the leaderships to give up.
@@ -190,11 +256,17 @@ async fn ask<E: NetEnv>(
         };
         shard.partitions().peers.call(shard, other, &request, METADATA_VERSION, patience).await
     };
-    let frame = match call(&[]).await {
-        Ok(frame) => frame,
-        Err(LinkError::TimedOut(_)) => return Peer::Silent,
-        Err(LinkError::Io(error)) if !is_of_live_host(&error) => return Peer::Silent,
-        Err(_) => return Peer::Refuses,
+    if shard.peer_address(other).is_none() {
+        return Peer::Down;
+    }
+    let frame = loop {
+        match call(&[]).await {
+            Ok(frame) => break frame,
+            Err(LinkError::TimedOut(_)) => return Peer::Silent,
+            Err(_) if is_active(HealingMutant::RefusalIsDeath) => return Peer::Down,
+            Err(_) => {}
+        }
+        shard.env().sleep_until(shard.env().now().after(patience / ATTEMPTS_PER_SESSION)).await;
     };
     let is_listed =
         |it: MetadataResponse<'_>| it.brokers.iter().any(|it| it.node_id == shard.options().me.0);
@@ -220,11 +292,6 @@ async fn ask<E: NetEnv>(
     Peer::Answers(leaders)
 }
 
-fn is_of_live_host(error: &io::Error) -> bool {
-    use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset};
-    matches!(error.kind(), ConnectionRefused | ConnectionReset | BrokenPipe)
-}
-
 #[test]
 fn a_leader_resigns_only_if_another_may_lead() {
     let id = TopicPartition { topic: TopicId::from_bytes([1; 16]), partition: PartitionIndex(0) };
@@ -235,9 +302,9 @@ fn a_leader_resigns_only_if_another_may_lead() {
         resignation(id, &partition, &peers, known).map(|it| it.successor)
     };
     let (later, knows_nothing) = ((Some(BrokerId(2)), LeaderEpoch(1)), || Peer::Answers([].into()));
-    assert_eq!(decide(Peer::Silent, Peer::Refuses, None), Some(None));
-    assert_eq!(decide(Peer::Refuses, Peer::Silent, None), None);
+    assert_eq!(decide(Peer::Silent, Peer::Down, None), Some(None));
+    assert_eq!(decide(Peer::Down, Peer::Silent, None), None);
     assert_eq!(decide(Peer::Silent, knows_nothing(), None), None);
     assert_eq!(decide(Peer::Silent, Peer::Answers([(id, later)].into()), None), Some(Some(later)));
-    assert_eq!(decide(Peer::Refuses, knows_nothing(), Some(later)), Some(Some(later)));
+    assert_eq!(decide(Peer::Down, knows_nothing(), Some(later)), Some(Some(later)));
 }

@@ -19,6 +19,7 @@ use futures_lite::future;
 
 use crate::broker::shard::Shard;
 use crate::cluster::isolation::{self, Contact};
+use crate::cluster::lifelines::Lifelines;
 use crate::cluster::metadata::{ControllerAccess, StartError};
 use crate::cluster::report;
 use crate::env::NetEnv;
@@ -198,23 +199,32 @@ impl<E: NetEnv> Lifecycle<E> {
 
     /// Sends heartbeats at a fixed rate until the shard has stopped.
     pub fn begin(&self) {
-        let membership = self.clone();
-        self.0.shard.env().spawn(Queue::Replication, async move { membership.beat().await });
-        if self.0.shard.options().quorum.is_some() {
-            let inner = self.0.clone();
-            self.0.shard.env().spawn(Queue::Replication, async move {
-                let freed = async { _ = inner.free.reach(1).await };
-                future::or(freed, isolation::watch(&inner.shard, &inner.contact)).await;
-            });
-        }
+        let (membership, shard) = (self.clone(), &self.0.shard);
+        let Some(every) = shard.options().quorum.as_ref().map(|quorum| quorum.heartbeat) else {
+            return shard.env().spawn(Queue::Replication, async move { membership.stay().await });
+        };
+        let (access, stopping) = (self.0.access.clone(), shard.phase.released.clone());
+        let voters = move || access.voters();
+        let lifelines = Lifelines::begin(shard.env(), shard.options(), voters, stopping);
+        let losses = lifelines.losses.clone();
+        shard.env().spawn(Queue::Replication, async move { membership.beat(every, losses).await });
+        let inner = self.0.clone();
+        shard.env().spawn(Queue::Replication, async move {
+            let freed = async { _ = inner.free.reach(1).await };
+            let Inner { shard, contact, .. } = &*inner;
+            let doubt = isolation::doubt(shard, contact, &lifelines);
+            future::or(freed, async {
+                _ = future::zip(isolation::watch(shard, contact), doubt).await
+            })
+            .await;
+        });
     }
 
-    async fn beat(&self) {
+    /// A heartbeat is due after each of the `losses` of a lifeline, too: it shows that this process lives.
+    async fn beat(&self, every: Duration, losses: Watch) {
         let shard = &self.0.shard;
-        let Some(every) = shard.options().quorum.as_ref().map(|quorum| quorum.heartbeat) else {
-            return self.stay().await;
-        };
         while self.0.free.value() == 0 && !self.0.free.is_closed() {
+            let lost = losses.reach(losses.value() + 1);
             if self.0.beats.get() < HEARTBEATS_MAX {
                 let membership = self.clone();
                 shard.env().spawn(Queue::Replication, async move { membership.beat_reply().await });
@@ -223,7 +233,7 @@ impl<E: NetEnv> Lifecycle<E> {
             let freed = async {
                 let _ = self.0.free.reach(1).await;
             };
-            future::or(due, freed).await;
+            future::or(due, future::or(freed, async { _ = lost.await })).await;
         }
     }
 

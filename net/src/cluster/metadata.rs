@@ -25,11 +25,12 @@ use futures_lite::future;
 use security::Connector;
 
 use crate::broker::background;
+use crate::broker::context::Voters;
 use crate::broker::shard::{Options, QuorumOptions, Shard};
 use crate::cluster::controller_client::Controllers;
 use crate::cluster::controller_server;
 use crate::cluster::isr_changes::IsrChanges;
-use crate::cluster::upgrade;
+use crate::cluster::{lifelines, upgrade};
 use crate::env::NetEnv;
 
 /// Pause after a failed metadata fetch from a controller.
@@ -117,6 +118,14 @@ impl<E: NetEnv> ControllerAccess<E> {
     /// The controller in this process.
     pub fn voter(&self) -> Option<&Metadata<E>> {
         self.0.voter.as_ref()
+    }
+
+    /// The voters with their addresses, as far as this node knows.
+    pub(super) fn voters(&self) -> Voters {
+        match &self.0.voter {
+            Some(own) if own.gets_entries() => lifelines::voters_of(own),
+            _ => self.0.others.as_ref().map(Controllers::voters).unwrap_or_default(),
+        }
     }
 
     /// Sends a request to the controller, wherever it is. `None`: the outcome is unknown.
@@ -302,6 +311,8 @@ pub async fn start<E: NetEnv>(shard: &Shard<E>) -> Result<ControllerAccess<E>, S
         }
     };
     *shard.metadata.control.borrow_mut() = Some(Box::new(control));
+    let known = access.clone();
+    *shard.metadata.voters.borrow_mut() = Some(Box::new(move || known.voters()));
     if let Some(described) = access.voter().cloned() {
         *shard.metadata.quorum_status.borrow_mut() = Some(Box::new(move || described.status()));
     }

@@ -26,6 +26,7 @@ use crate::broker::storage::progress;
 use crate::broker::survey;
 use crate::cluster::controller_server;
 use crate::cluster::lifecycle::Lifecycle;
+use crate::cluster::lifelines::{self, Lifelines};
 use crate::cluster::metadata::{self, ControllerAccess, StartError};
 use crate::cluster::report;
 use crate::config::healing::HealingConfig;
@@ -419,7 +420,10 @@ pub async fn run_coordinator<E: NetEnv>(
     );
     let listener = env.listen(binding).await.map_err(NodeError::Listen)?;
     let stopping = Watch::new(0);
-    watch_dirs(&env, &options, Some(&metadata), &stopping);
+    let dirs = Watched::begin(&env, &options, Some(&metadata), &stopping, |_, _| {});
+    let own = metadata.clone();
+    let voters = move || lifelines::voters_of(&own);
+    Lifelines::begin(&env, &options, voters, stopping.clone());
     let serving = controller_server::serve(
         env.clone(),
         options,

@@ -269,6 +269,8 @@ apis! {
         "Appends a share group's dead letters to a topic that accepts them."
     10_007 ReadReplica 0..=0 flexible 0:
         "Returns batches of any replica, for the repair of a damaged range in another."
+    10_008 Lifeline 0..=0 flexible 0:
+        "Marks a connection to a controller as one that ends only with the caller's process."
 }
 
 apis! {

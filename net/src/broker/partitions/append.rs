@@ -469,6 +469,10 @@ async fn append_after<E: NetEnv>(
         kept = aside(partitions, kind, move || kept.recompress(how, &rules)).await?;
     }
     wait_for_room(&partitions.cx, call.tenant, &partition, until).await;
+    if partitions.cx.has_resigned(part.id) {
+        partition.greet(kept.batch().producer())?;
+        return Err(Unavailable::NotLeader.into());
+    }
     append(partitions, &partition, &kept.batch(), call, part.guard)
 }
 
@@ -557,7 +561,10 @@ fn append<E: NetEnv>(
     call: &ProduceCall,
     guard: Option<Guard>,
 ) -> Result<Ticket, Failure> {
-    let acks = call.acks;
+    // A successor would not have a record that only this broker has.
+    let is_in_doubt = call.acks == Acks::Leader && partitions.cx.metadata.is_in_doubt.get();
+    let acks =
+        if is_in_doubt && partition.admits(Acks::All).is_ok() { Acks::All } else { call.acks };
     if batch.producer().is_some_and(|it| !producers::admit(partitions, partition, call.tenant, it))
     {
         return Err(Failure::Request(ErrorCode::PolicyViolation, TOO_MANY_PRODUCERS));

@@ -20,7 +20,6 @@ use engine::time::Instant;
 use crate::broker::concurrency::together;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::transport::link::LinkError;
 use crate::wire::metadata::MetadataRequest;
 
 /// A handover is remembered for so many times `replica.lag.time.max.ms`.
@@ -94,12 +93,12 @@ pub(super) async fn unless_reached<E: NetEnv>(
     ids
 }
 
-/// Whether a call gets any answer in time, even a refusal.
+/// Whether a call gets an answer in time. A refused or closed connection is none.
 async fn answers<E: NetEnv>(shard: &Shard<E>, follower: BrokerId) -> bool {
     let request = MetadataRequest { topics: Some(Vec::new().into()), ..Default::default() };
     let patience = (shard.options().broker.replication.lag_max / 10).max(PATIENCE_MIN);
     let call = shard.partitions().peers.call(shard, follower, &request, METADATA_VERSION, patience);
-    !matches!(Box::pin(call).await, Err(LinkError::TimedOut(_)))
+    Box::pin(call).await.is_ok()
 }
 
 /// The followers that have lately sent a request to any shard.
