@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use engine::batch::{
     BatchError, Checked, Codec, Compression, Header, IN_TURN_BYTES_MAX, OwnedBatch, Rules,
-    check_within,
+    TimestampRule, check_within,
 };
 use engine::ids::TopicPartition;
 use engine::log::{AppendError, Aside};
 use engine::prefetch::ROUND_ITEMS_MAX;
-use engine::time::{Instant, Timestamp};
+use engine::time::{Clock, Instant, Timestamp};
 use futures_lite::future;
 use replication::partition::{Guard, Refused};
 use replication::{Acks, Partition, Ticket};
@@ -312,11 +312,16 @@ struct Clocks {
     /// The end of the last timed step.
     now: Instant,
     wall: Timestamp,
+    /// How far this machine's clock is ahead of that.
+    ahead_ms: i64,
 }
 
 impl Clocks {
     fn read(env: &impl NetEnv) -> Clocks {
-        Clocks { now: env.now(), wall: env.wall() }
+        let (now, own) = (env.now(), env.own_wall());
+        let wall =
+            if let Clock::Agreed(agreed) = env.clock() { agreed.time(now, own) } else { own };
+        Clocks { now, wall, ahead_ms: own.0.saturating_sub(wall.0) }
     }
 }
 
@@ -332,7 +337,7 @@ fn target<E: NetEnv>(
     partitions: &Rc<Partitions<E>>,
     call: &ProduceCall,
     part: &Part,
-    wall: Timestamp,
+    clocks: &Clocks,
 ) -> Result<Target<E>, Failure> {
     if call.account.has_dropped.load(Ordering::Relaxed) {
         return Err(CLOSED);
@@ -355,11 +360,15 @@ fn target<E: NetEnv>(
         return Err(Failure::Request(ErrorCode::UnsupportedCompressionType, NO_ZSTD));
     }
     let config = partition.log().config();
-    let mut rules = config.rules(&partitions.cx.options().limits, wall);
+    let mut rules = config.rules(&partitions.cx.options().limits, clocks.wall);
     if !partitions.cx.knows_time() {
         // The clock of this machine may be the one that is wrong.
         (rules.timestamps.before_max_ms, rules.timestamps.after_max_ms) = (u64::MAX, u64::MAX);
     }
+    // After a step of all clocks, the agreed time follows only with the next heartbeats.
+    let TimestampRule { before_max_ms, after_max_ms, .. } = &mut rules.timestamps;
+    let bound = if clocks.ahead_ms > 0 { after_max_ms } else { before_max_ms };
+    *bound = bound.saturating_add(clocks.ahead_ms.unsigned_abs());
     let how = config.compression.filter(|how| Some(how.codec) != codec);
     Ok(Target { partition, rules, how })
 }
@@ -372,7 +381,7 @@ fn try_append<E: NetEnv>(
     inflatable: &mut u64,
     clocks: &mut Clocks,
 ) -> Result<Result<Ticket, Failure>, Wait> {
-    let target = match target(partitions, call, part, clocks.wall) {
+    let target = match target(partitions, call, part, clocks) {
         Ok(target) => target,
         Err(failure) => return Ok(Err(failure)),
     };
@@ -433,7 +442,7 @@ async fn append_after<E: NetEnv>(
     inflatable: &mut u64,
     until: Instant,
 ) -> Result<Ticket, Failure> {
-    let target = || target(partitions, call, part, partitions.cx.env().wall());
+    let target = || target(partitions, call, part, &Clocks::read(partitions.cx.env()));
     if reason != Wait::Thread {
         wait_for_room(&partitions.cx, call.tenant, &target()?.partition, until).await;
         if let Some(done) =
