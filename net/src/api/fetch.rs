@@ -238,8 +238,10 @@ impl Fetch {
                 return response;
             }
             // Free the data while waiting. It is read again, hot, together with the new data.
-            let has_records = |it: &SlotRead| it.spec.from < it.part.end(it.spec.isolation);
-            view.set_due(reads.into_iter().filter(has_records).map(|read| read.slot));
+            let has_news = |it: &SlotRead| {
+                it.spec.from < it.part.end(it.spec.isolation) || it.part.is_unsettled()
+            };
+            view.set_due(reads.into_iter().filter(has_news).map(|read| read.slot));
             // The wait ends at once for a log that has failed, until another task takes its partition offline.
             shard.env().turn().await;
             let read = || {

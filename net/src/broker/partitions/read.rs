@@ -109,6 +109,8 @@ pub struct Found {
     pub preferred: Option<BrokerId>,
     /// The batches are on their way from the bucket. There are none then, and no further read would find any.
     pub is_pending: bool,
+    /// There are none, but the leader does not know yet whether its log has further committed ones (KIP-207).
+    pub is_unsettled: bool,
 }
 
 /// Why nothing was read.
@@ -462,6 +464,11 @@ impl ReadPart {
         let mut part =
             ReadPart { high_watermark, last_stable, log_start, read: Ok(Found::default()) };
         part.set(partition, examine(partition, spec));
+        if spec.from >= part.end(spec.isolation)
+            && let Ok(found @ Found { diverging: None, preferred: None, .. }) = &mut part.read
+        {
+            found.is_unsettled = !partition.is_settled();
+        }
         part
     }
 
@@ -484,6 +491,11 @@ impl ReadPart {
             Isolation::Uncommitted => self.high_watermark,
             Isolation::Committed => self.last_stable,
         }
+    }
+
+    /// See [`Found::is_unsettled`].
+    pub(crate) fn is_unsettled(&self) -> bool {
+        self.read.as_ref().is_ok_and(|found| found.is_unsettled)
     }
 
     /// The length of its batches.
