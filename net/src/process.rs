@@ -18,7 +18,7 @@ use tiering::keys::Keys;
 use tiering::remote::Remote;
 
 use crate::broker::calls::ShardEnds;
-use crate::broker::log_dirs::LogDirs;
+use crate::broker::log_dirs::{LogDir, LogDirs};
 use crate::broker::mesh::Ends;
 use crate::broker::shard::{Options, QuorumOptions};
 use crate::config::store::StoreConfig;
@@ -48,6 +48,7 @@ mod reload;
 pub mod shards;
 pub mod stop;
 pub mod watchdog;
+mod watched;
 
 pub use ports::{addresses, resolve};
 
@@ -256,7 +257,10 @@ fn serve(
             "the limits are sized"
         );
     }
-    let dirs = Arc::new(others.all());
+    let mut dirs = others.all();
+    let home = checks::metadata_home(&data_dir).filter(|_| has_metadata);
+    dirs.metadata = home.map(|home| LogDir::new(&home, false));
+    let dirs = Arc::new(dirs);
     let has_moved = session.has_moved();
     let options = Arc::new(Options { quorum, has_moved, security, dirs: dirs.clone(), ..options });
     let node = Arc::new(Node {

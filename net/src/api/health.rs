@@ -8,12 +8,11 @@ use engine::log::repair::{ReplicaCopy, Unserved};
 
 use super::context::RequestContext;
 use super::releases;
-use crate::broker::log_dirs::LogDir;
 use crate::broker::shard::{Shard, scrubber};
 use crate::env::NetEnv;
 use crate::wire::health::{
-    BucketFault, DamagedReplica, DescribeHealthRequest, DescribeHealthResponse, HealthOfDir,
-    ReadReplicaRequest, ReadReplicaResponse, StartScrubRequest, StartScrubResponse, TierOfTopic,
+    BucketFault, DamagedReplica, DescribeHealthRequest, DescribeHealthResponse, ReadReplicaRequest,
+    ReadReplicaResponse, StartScrubRequest, StartScrubResponse, TierOfTopic,
 };
 use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
@@ -57,7 +56,14 @@ pub async fn describe<E: NetEnv>(
     let handover_age = health.handed_over_at().map(|at| shard.env().wall().millis_since(at));
     Ok(context.encode(&DescribeHealthResponse {
         error_code: ErrorCode::None,
-        dirs: shard.stores.dirs.all.iter().filter(|dir| !dir.has_failed()).map(of_dir).collect(),
+        dirs: shard
+            .stores
+            .dirs
+            .all
+            .iter()
+            .filter(|dir| !dir.has_failed())
+            .map(releases::of_dir)
+            .collect(),
         damaged: damaged.take(usize::try_from(request.damaged_max).unwrap_or(0)).collect(),
         repairs: read(&health.repairs),
         repair_bytes: read(&health.repair_bytes),
@@ -76,26 +82,8 @@ pub async fn describe<E: NetEnv>(
             .collect(),
         tiers: tiers.collect(),
         controllers: controllers.into(),
-        ..releases::own()
+        ..releases::own(shard.env(), shard.stores.dirs.metadata.as_ref())
     }))
-}
-
-fn of_dir(dir: &LogDir) -> HealthOfDir<'static> {
-    let path = std::path::absolute(&dir.path).unwrap_or_else(|_| dir.path.clone());
-    let health = dir.health().clone();
-    let scrub = health.scrub.unwrap_or_default();
-    HealthOfDir {
-        path: path.to_string_lossy().into_owned().into(),
-        state: health.state.name().into(),
-        stalled_ms: health.stalled_for.as_millis() as i64,
-        probe_us: health.probe_time.map_or(-1, |it| it.as_micros() as i64),
-        is_scrubbing: health.scrub.is_some() || health.is_scrub_wanted,
-        scrub_bytes: scrub.bytes.cast_signed(),
-        scrub_total_bytes: scrub.total_bytes.cast_signed(),
-        scrub_findings: health.scrub_findings.cast_signed(),
-        scrub_skipped: health.scrub_skipped.cast_signed(),
-        scrubbed_at_ms: health.scrubbed_at.map_or(-1, |it| it.0),
-    }
 }
 
 /// Answers StartScrub.

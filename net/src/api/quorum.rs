@@ -56,7 +56,7 @@ pub async fn describe_quorum<E: NetEnv>(
         return Err(body.error(DecodeErrorKind::CountTooLarge));
     }
     // A voter on a stalled disk may not even know of the last election.
-    let is_stalled = shard.stores.dirs.all[0].health().state == DirState::Stalled;
+    let is_stalled = shard.stores.dirs.of_metadata().health().state == DirState::Stalled;
     let status = shard.quorum_status().await.filter(|it| !is_stalled || it.voters.len() == 1);
     let deadline = Some(shard.env().now().after(3 * FORWARD_MAX));
     if let Some(Some(response)) =

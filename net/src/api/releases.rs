@@ -1,15 +1,20 @@
-//! The releases of this node and of the dedicated controllers. Operators may have no way to a controller's listener, so a broker asks.
+//! The release, the clock and the metadata's disk of this node and of the dedicated controllers. Operators may have no way to a controller's listener, so a broker asks.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::time::Duration;
 
 use engine::time::Instant;
 use engine::wait::Turns;
 
+use crate::broker::concurrency::together;
+use crate::broker::log_dirs::LogDir;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError};
-use crate::wire::health::{DescribeHealthRequest, DescribeHealthResponse, ReleaseOfNode};
+use crate::wire::health::{
+    DescribeHealthRequest, DescribeHealthResponse, HealthOfDir, ReleaseOfNode,
+};
 
 /// How long a controller may take to accept a connection, and to answer.
 const ANSWER_MAX: Duration = Duration::from_millis(400);
@@ -23,31 +28,46 @@ struct Heard {
     last: RefCell<Option<(Instant, Vec<ReleaseOfNode<'static>>)>>,
 }
 
-/// A response that has only the release of this node.
-pub(crate) fn own() -> DescribeHealthResponse<'static> {
+/// A response that has only the release and the clock of this node, and the directory of its metadata.
+pub(crate) fn own(env: &impl NetEnv, metadata: Option<&LogDir>) -> DescribeHealthResponse<'static> {
     DescribeHealthResponse {
         version: env!("CARGO_PKG_VERSION").into(),
         commit: crate::metrics::COMMIT.get().copied().unwrap_or_default().into(),
+        metadata_dirs: metadata.map(of_dir).into_iter().collect(),
+        wall_ms: env.own_wall().0,
         ..Default::default()
     }
 }
 
-/// The releases of the voters that are no brokers. One that is silent, or older than 0.2.0, is left out.
+pub(super) fn of_dir(dir: &LogDir) -> HealthOfDir<'static> {
+    let path = std::path::absolute(&dir.path).unwrap_or_else(|_| dir.path.clone());
+    let health = dir.health().clone();
+    let scrub = health.scrub.unwrap_or_default();
+    HealthOfDir {
+        path: path.to_string_lossy().into_owned().into(),
+        state: health.state.name().into(),
+        stalled_ms: health.stalled_for.as_millis() as i64,
+        probe_us: health.probe_time.map_or(-1, |it| it.as_micros() as i64),
+        is_scrubbing: health.scrub.is_some() || health.is_scrub_wanted,
+        scrub_bytes: scrub.bytes.cast_signed(),
+        scrub_total_bytes: scrub.total_bytes.cast_signed(),
+        scrub_findings: health.scrub_findings.cast_signed(),
+        scrub_skipped: health.scrub_skipped.cast_signed(),
+        scrubbed_at_ms: health.scrubbed_at.map_or(-1, |it| it.0),
+    }
+}
+
+/// The answers of the voters that are no brokers. One that is silent, or older than 0.2.0, is left out.
 pub(super) async fn of_controllers<E: NetEnv>(shard: &Shard<E>) -> Vec<ReleaseOfNode<'static>> {
     let heard = shard.state::<Heard>();
     let _turn = heard.turns.take().await;
     if let Some((_, all)) = heard.last.borrow().as_ref().filter(|it| shard.env().now() < it.0) {
         return all.clone();
     }
-    let mut voters = match shard.quorum_status().await {
-        Some(status) => Vec::from_iter(status.voters.into_iter().map(|it| (it.id, it.endpoint))),
-        None => shard.options().quorum.as_ref().map(|it| it.voters.clone()).unwrap_or_default(),
-    };
+    let mut voters = shard.voters().await;
     voters.retain(|(id, _)| shard.image().broker(*id).is_none());
-    let mut all = Vec::new();
-    for (id, endpoint) in voters {
-        all.extend(ask(shard, id.0, &endpoint).await);
-    }
+    let each = voters.iter().map(|(id, endpoint)| ask(shard, id.0, endpoint));
+    let all = Vec::from_iter(together(each.collect()).await.into_iter().flatten());
     heard.last.replace(Some((shard.env().now().after(KEPT_FOR), all.clone())));
     all
 }
@@ -60,7 +80,15 @@ async fn ask<E: NetEnv>(
     let connector = shard.options().security.to_controllers();
     let mut link = Link::connect(shard.env(), &connector, endpoint, ANSWER_MAX).await?;
     let frame = link.call(&DescribeHealthRequest::default(), 0, ANSWER_MAX).await?;
-    let DescribeHealthResponse { version, commit, .. } = frame.decode(0)?;
-    let (version, commit) = (version.into_owned().into(), commit.into_owned().into());
-    Ok(ReleaseOfNode { node_id, version, commit })
+    let DescribeHealthResponse { version, commit, metadata_dirs, wall_ms, .. } = frame.decode(0)?;
+    let owned = |text: Cow<'_, str>| Cow::Owned(text.into_owned());
+    let dirs = metadata_dirs.iter().map(|dir| HealthOfDir {
+        path: owned(dir.path),
+        state: owned(dir.state),
+        stalled_ms: dir.stalled_ms,
+        probe_us: dir.probe_us,
+        ..Default::default()
+    });
+    let (version, commit) = (owned(version), owned(commit));
+    Ok(ReleaseOfNode { node_id, version, commit, metadata_dirs: dirs.collect(), wall_ms })
 }

@@ -24,6 +24,7 @@ mod session;
 
 pub use data_dir::{DataLock, Identity, check_identity, is_written_by_kafka, keep_identity};
 pub use log_dirs::{OtherDirs, ensure_first};
+pub(crate) use metadata_dir::metadata_home;
 pub use metadata_dir::place_metadata;
 pub use reserve::Reserve;
 pub use session::Session;

@@ -22,18 +22,17 @@ use crate::broker::calls::ShardEnds;
 use crate::broker::concurrency::together;
 use crate::broker::isr;
 use crate::broker::shard::{Options, Shard};
-use crate::broker::storage::progress;
 use crate::broker::survey;
 use crate::cluster::controller_server;
 use crate::cluster::lifecycle::Lifecycle;
 use crate::cluster::lifelines::{self, Lifelines};
 use crate::cluster::metadata::{self, ControllerAccess, StartError};
 use crate::cluster::report;
-use crate::config::healing::HealingConfig;
 use crate::env::NetEnv;
 use crate::hosted;
 use crate::metrics::survey::Survey;
 use crate::mirror;
+use crate::process::watched::Watched;
 use crate::replica;
 use crate::scaling;
 use crate::server;
@@ -56,8 +55,8 @@ pub enum NodeError {
     /// A listener could not be opened.
     #[error("cannot listen: {0}")]
     Listen(io::Error),
-    /// This node can no longer store its vote: it has no space or no descriptor, or its directory
-    /// is a copy of an older state.
+    /// This node can no longer store its vote: it has no space or no descriptor, its directory
+    /// is a copy of an older state, or the device of the metadata alone has failed.
     #[error("this controller has ended: {0}")]
     Vote(String),
     /// The cluster has agreed on something that this release cannot read.
@@ -139,9 +138,10 @@ pub async fn run_shard<E: NetEnv>(
             let _ = shard.phase.replayed.reach(count as u64 - 1).await;
             shard.prepare().await?;
             let access = metadata::start(&shard).await?;
-            if shard.options().quorum.is_some() {
-                watch_dirs(&env, &shard.options, access.voter(), &shard.phase.released);
-            }
+            let own = shard.clone();
+            let fail = move |at, why: String| own.stores.shared(at).disk.fail(&why);
+            let dirs =
+                Watched::begin(&env, &shard.options, access.voter(), &shard.phase.released, fail);
             let mut bindings = bindings;
             if let Some(at) = bindings.iter().position(|(name, _)| Some(name) == control.as_ref()) {
                 // The others must reach this controller before anything can be decided.
@@ -175,7 +175,7 @@ pub async fn run_shard<E: NetEnv>(
                 return access.close().await.map_err(NodeError::Close);
             };
             listen(&shard, bindings).await?;
-            Some((access, lifecycle))
+            Some((access, lifecycle, dirs))
         }
         _ => {
             // Shard 0 sends the first image when this broker is registered.
@@ -221,44 +221,24 @@ pub async fn run_shard<E: NetEnv>(
         std::future::pending().await
     };
     let disk = future::or(disk, log_dirs);
-    let voter = controller.as_ref().and_then(|(access, _)| access.voter());
+    let voter = controller.as_ref().and_then(|(access, ..)| access.voter());
     let succeeded = async {
-        match &controller {
-            Some((_, lifecycle)) => Err(NodeError::Succeeded(lifecycle.successor().await)),
-            None => std::future::pending().await,
-        }
+        let Some((_, lifecycle, dirs)) = &controller else { return std::future::pending().await };
+        let succeeded = async { NodeError::Succeeded(lifecycle.successor().await) };
+        Err(future::or(succeeded, async { NodeError::Vote(dirs.failure().await) }).await)
     };
     future::or(future::or(disk, vote_lost(voter)), future::or(succeeded, stopped)).await?;
-    if let Some((_, lifecycle)) = &controller {
+    if let Some((_, lifecycle, _)) = &controller {
         lifecycle.leave().await;
         shard.release();
     } else if shard.options().quorum.is_some() {
         let _ = shard.phase.released.reach(1).await;
     }
     shard.stop().await?;
-    if let Some((access, _)) = controller {
+    if let Some((access, ..)) = controller {
         access.close().await.map_err(NodeError::Close)?;
     }
     Ok(())
-}
-
-/// Watches the progress of each log directory until `stopping`. The first one also holds the voter's log.
-fn watch_dirs<E: NetEnv>(
-    env: &E,
-    options: &Options,
-    voter: Option<&Metadata<E>>,
-    stopping: &Watch,
-) {
-    let timeout = HealingConfig::of(&options.settings).stall_timeout;
-    for at in 0..options.dirs.all.len() {
-        let (dirs, voter) = (options.dirs.clone(), voter.filter(|_| at == 0).cloned());
-        let (own, stopping) = (env.clone(), stopping.clone());
-        env.spawn(Queue::Replication, async move {
-            let tell = |state| voter.iter().for_each(|voter| voter.on_disk(state));
-            let stopped = async { _ = stopping.reach(1).await };
-            future::or(stopped, progress::watch(&own, &dirs.all[at], timeout, tell)).await;
-        });
-    }
 }
 
 /// Restores the log data of all shards that a crash has lost. A broker's shards share this work instead.
@@ -438,7 +418,8 @@ pub async fn run_coordinator<E: NetEnv>(
         future::or(stop, answer_surveys(&process, look)).await;
         Ok(())
     };
-    future::or(vote_lost(Some(&metadata)), stopped).await?;
+    let failed = async { Err(NodeError::Vote(dirs.failure().await)) };
+    future::or(future::or(vote_lost(Some(&metadata)), failed), stopped).await?;
     stopping.raise(1);
     metadata.close().await.map_err(NodeError::Close)
 }

@@ -60,7 +60,7 @@ message! {
     {
         /// Most damaged replicas to list.
         damaged_max: i32 = 1_000,
-        /// Whether the broker also asks the dedicated controllers for their releases.
+        /// Whether the broker also asks the dedicated controllers for their releases and troubles.
         asks_controllers: bool,
         /// A topic for which the broker names the shard of each partition.
         placed_topic: TopicId [0.., tag 0],
@@ -110,9 +110,13 @@ message! {
         shard_moves: i64 [0.., tag 2],
         /// The shard of each partition of the `placed_topic`, by its index; -1 without a replica here.
         owners: Array<'a, i32> [0.., tag 3],
+        /// The directory of its metadata, if that is not its first log directory. A dedicated controller always has it.
+        metadata_dirs: Array<'a, HealthOfDir<'a>> [0.., tag 4],
+        /// The time by its machine's own clock; -1 before 0.3.
+        wall_ms: i64 [0.., tag 5] = -1,
     }
 
-    /// The release of another node.
+    /// The release and the troubles of a dedicated controller.
     #[non_exhaustive]
     pub struct ReleaseOfNode<'a> {
         /// Its id.
@@ -121,6 +125,10 @@ message! {
         version: Cow<'a, str>,
         /// The commit that it was built from.
         commit: Cow<'a, str>,
+        /// The directory of its metadata.
+        metadata_dirs: Array<'a, HealthOfDir<'a>> [0.., tag 0],
+        /// The time by its machine's own clock; -1 before 0.3.
+        wall_ms: i64 [0.., tag 1] = -1,
     }
 
     /// A fault of a bucket, or a bad object.

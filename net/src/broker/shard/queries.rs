@@ -2,6 +2,7 @@
 
 use coordinator::quorum::Status;
 
+use crate::broker::context::Voters;
 use crate::broker::query::{self, Query, QueryResult};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -13,6 +14,14 @@ impl<E: NetEnv> Shard<E> {
             shard.metadata.quorum_status.borrow().as_ref().map(|status| status())
         };
         if self.index == 0 { look(self) } else { self.call_now(0, look).answer().await }
+    }
+
+    /// The voters, as far as this node knows.
+    pub(crate) async fn voters(&self) -> Voters {
+        let look = |shard: &Shard<E>| shard.metadata.voters.borrow().as_ref().map(|it| it());
+        let voters =
+            if self.index == 0 { look(self) } else { self.call_now(0, look).answer().await };
+        voters.unwrap_or_default()
     }
 
     /// Queries partitions of any shard, one message per shard. Results are in query order.

@@ -147,6 +147,8 @@ pub struct LogDirs {
     pub all: Vec<LogDir>,
     /// A directory that held partitions is missing.
     pub lacks: bool,
+    /// The `metadata.log.dir`, if the metadata is not in the first of `all`. It is only watched.
+    pub(crate) metadata: Option<LogDir>,
     /// Partitions whose copy was lost with its directory and is not rebuilt yet.
     missed: AtomicUsize,
     /// Shards that have looked at all of their partitions.
@@ -156,7 +158,13 @@ pub struct LogDirs {
 impl LogDirs {
     /// `all` lists every directory that the broker ever had.
     pub fn new(all: Vec<LogDir>) -> LogDirs {
-        LogDirs { all, lacks: false, missed: AtomicUsize::new(0), looked: AtomicUsize::new(0) }
+        let (missed, looked) = Default::default();
+        LogDirs { all, lacks: false, metadata: None, missed, looked }
+    }
+
+    /// The directory that holds the metadata.
+    pub(crate) fn of_metadata(&self) -> &LogDir {
+        self.metadata.as_ref().unwrap_or(&self.all[0])
     }
 
     /// How the segments of the working directories are written, once a shard has started.

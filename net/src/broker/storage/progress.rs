@@ -6,6 +6,8 @@
 //!
 //! When one directory counts as stalled, each other one that shares the stall has been silent for two thirds of the
 //! timeout, and reports that it lags. The controller gives it nothing then.
+//!
+//! A device whose probes fail has failed, whether or not a log is being written.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,7 +15,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coordinator::controller::DirState;
-use engine::env::{Env, File, Open};
+use engine::env::{Env, File, Open, Trouble};
 use engine::time::Instant;
 use futures_lite::future;
 
@@ -28,6 +30,8 @@ const PROBES_KEPT: usize = 9;
 const LOOKS: u32 = 12;
 /// A directory is recovering for so many stall timeouts. Each relapse doubles that, up to the second number.
 const RECOVERY_TIMEOUTS: (u32, u32) = (10, 80);
+/// So many probes in a row must fail before the device counts as failed.
+const FAILURES_MIN: u32 = 3;
 
 /// The recent past of one directory. Pure.
 struct Progress {
@@ -105,62 +109,93 @@ impl Progress {
     }
 }
 
-/// Probes a directory until it has failed. `tell` gets its state after each look.
+/// Probes a directory until it has failed, and returns the reason if the probes have shown that. `tell` gets its state
+/// after each look. A node that is `alone` has no leaders to wait for, so its directories skip the recovery.
 pub(crate) async fn watch<E: Env>(
     env: &E,
     dir: &LogDir,
-    timeout: Duration,
+    (timeout, alone): (Duration, bool),
     tell: impl Fn(DirState),
-) {
+) -> Option<String> {
     let (mut progress, mut file) = (Progress::new(timeout), None);
-    while !dir.has_failed() {
+    let (mut failures, mut why) = (0, None);
+    while !dir.has_failed() && why.is_none() {
         let (begun, mut writes) = (env.now(), dir.journal_writes());
         let mut probing = pin!(probe(env, dir, &mut file));
-        loop {
+        let written = loop {
             let look = async {
                 env.sleep_until(env.now().after(timeout / LOOKS)).await;
                 None
             };
             let probed = future::or(async { Some(probing.as_mut().await) }, look).await;
-            match probed {
-                Some((took, is_full)) => progress.on_probed(took, is_full, env.now()),
+            match &probed {
+                Some(it) => progress.on_probed(it.took, it.is_full, env.now()),
                 None => {
                     let before = std::mem::replace(&mut writes, dir.journal_writes());
                     progress.on_look(writes != before, env.now());
                 }
             }
+            if alone && progress.state < DirState::Full {
+                progress.state = DirState::Healthy;
+            }
             publish(dir, &progress);
             tell(progress.state);
-            if probed.is_some() {
-                break;
+            if let Some(probed) = probed {
+                break probed.written;
             }
+        };
+        match written {
+            // Another user's probe file says nothing about the device.
+            Err(error)
+                if Trouble::of(&error) == Trouble::Device
+                    && error.kind() != io::ErrorKind::PermissionDenied =>
+            {
+                failures += 1;
+                why = (failures == FAILURES_MIN).then(|| format!("writing {PROBE_FILE}: {error}"));
+            }
+            _ => failures = 0,
         }
-        env.sleep_until(begun.after(timeout / 3)).await;
+        if why.is_none() {
+            env.sleep_until(begun.after(timeout / 3)).await;
+        }
     }
     let mut health = dir.health();
     (health.state, health.stalled_for, health.probe_time) = Default::default();
+    why
 }
 
-/// Returns the time of the write, and whether the volume is full. An error is an answer, too: the logs' own writes
-/// decide whether the device has failed.
-async fn probe<E: Env>(env: &E, dir: &LogDir, file: &mut Option<E::File>) -> (Duration, bool) {
+/// The outcome of a probe. An error is an answer, too.
+struct Probed {
+    took: Duration,
+    is_full: bool,
+    written: io::Result<()>,
+}
+
+/// The file stays open only while its writes succeed.
+async fn probe<E: Env>(env: &E, dir: &LogDir, kept: &mut Option<E::File>) -> Probed {
     let is_full = env.space(&dir.path).await.is_ok_and(|space| dir.is_full(space));
-    if file.is_none() {
-        let path = dir.path.join(PROBE_FILE);
-        *file = match env.open_file(&path, Open::Write).await {
+    let path = || dir.path.join(PROBE_FILE);
+    let file = match kept.take() {
+        Some(file) => Ok(file),
+        None => match env.open_file(&path(), Open::Write).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                env.open_file(&path, Open::Create).await.ok()
+                env.open_file(&path(), Open::Create).await
             }
-            opened => opened.ok(),
-        };
-    }
+            opened => opened,
+        },
+    };
     let begun = env.now();
-    if let Some(file) = file
-        && let Err(error) = file.write_synced(vec![0; PROBE_BYTES], 0).await
-    {
+    let write = async {
+        let file = file?;
+        file.write_synced(vec![0; PROBE_BYTES], 0).await?;
+        *kept = Some(file);
+        Ok(())
+    };
+    let written: io::Result<()> = write.await;
+    if let Err(error) = &written {
         tracing::debug!(dir = %dir.path.display(), %error, "a probe was not written");
     }
-    (env.now().since(begun), is_full)
+    Probed { took: env.now().since(begun), is_full, written }
 }
 
 fn publish(dir: &LogDir, progress: &Progress) {

@@ -53,6 +53,12 @@ pub fn place_metadata(
     Ok(lock)
 }
 
+/// The directory that holds the metadata of the first log directory `main`, if that is another one.
+pub(crate) fn metadata_home(main: &Path) -> Option<PathBuf> {
+    let target = main.join(fs::read_link(directory(main)).ok()?);
+    target.parent().map(Path::to_owned)
+}
+
 /// Creates the target durably before the link: a link without its target stops every start.
 fn create_link(main: &Path, wanted: &Path) -> io::Result<()> {
     let target = directory(&std::path::absolute(wanted)?);
