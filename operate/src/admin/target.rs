@@ -5,7 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use engine::ids::BrokerId;
 use net::client::{Client, ClientError};
@@ -15,6 +15,11 @@ use net::wire::metadata::MetadataRequest;
 use security::{Connector, java_options};
 
 use super::{Error, Result};
+
+/// Most connections to one address in a row. With two of three backends dead, all fail in one case of 650.
+const ATTEMPTS_MAX: u32 = 16;
+/// The pause after a connection that was accepted and closed.
+const CLOSED_PAUSE: Duration = Duration::from_millis(25);
 
 /// The way to a cluster.
 #[derive(Clone, Debug)]
@@ -133,9 +138,28 @@ impl Target {
         target
     }
 
-    /// Opens a connection to `host:port`, and logs in.
+    /// Opens a connection to `host:port`, and logs in. The address may be that of a balancer, whose dead backends refuse
+    /// or close their share of the connections. So those failures are tried again.
     pub fn connect(&self, address: &str) -> Result<Client, ClientError> {
-        Client::connect_over(&self.connector, address, &self.client_id, self.timeout)
+        use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
+        let (begun, mut attempts) = (Instant::now(), 1);
+        loop {
+            let client =
+                Client::connect_over(&self.connector, address, &self.client_id, self.timeout);
+            let pause = match &client {
+                _ if attempts == ATTEMPTS_MAX || begun.elapsed() >= self.timeout => return client,
+                Err(ClientError::Closed) => CLOSED_PAUSE,
+                Err(ClientError::Io(error)) => match error.kind() {
+                    // Most often nothing listens there, and the user should learn that at once.
+                    ConnectionRefused => Duration::ZERO,
+                    ConnectionReset | BrokenPipe | UnexpectedEof => CLOSED_PAUSE,
+                    _ => return client,
+                },
+                _ => return client,
+            };
+            std::thread::sleep(pause);
+            attempts += 1;
+        }
     }
 }
 
