@@ -41,10 +41,10 @@ pub use error::{Error, Result, check};
 pub use fetch::{DECODED_BYTES_MAX, FetchOptions, Fetched, Record};
 pub use group_member::GroupMember;
 pub use groups::{Group, GroupListing, Member};
-pub use healing::{Damaged, DirProgress, Healing, Release};
+pub use healing::{ControllerHealth, Damaged, DirProgress, Healing, Release};
 pub(crate) use health::slower_than;
 pub use health::{
-    Finding, ReachedLimit, Severity, Snapshot, USED_PERCENT_MAX, health, health_with,
+    Finding, ReachedLimit, Severity, Snapshot, USED_PERCENT_MAX, fails_check, health, health_with,
 };
 pub use lifecycle::NewTopic;
 pub(crate) use links::{FAILED, NOT_COMPARED};

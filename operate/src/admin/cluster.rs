@@ -1,8 +1,10 @@
 //! Brokers, the controller quorum, and feature levels.
 
 use net::wire::api_versions::ApiVersionsRequest;
-use net::wire::describe_cluster::DescribeClusterRequest;
-use net::wire::describe_quorum::{DescribeQuorumRequest, RequestPartition, RequestTopic};
+use net::wire::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
+use net::wire::describe_quorum::{
+    DescribeQuorumRequest, DescribeQuorumResponse, RequestPartition, RequestTopic,
+};
 use net::wire::update_features::UpdateFeaturesRequest;
 use serde::Serialize;
 
@@ -75,6 +77,34 @@ impl Cluster {
     pub fn broker(&self, id: i32) -> Option<&Broker> {
         self.brokers.iter().find(|broker| broker.id == id)
     }
+
+    #[doc(hidden)]
+    pub fn read_brokers(response: &DescribeClusterResponse<'_>) -> Vec<Broker> {
+        Vec::from_iter(response.brokers.iter().map(|it| Broker {
+            id: it.broker_id,
+            address: target::address(&it.host, it.port),
+            rack: it.rack.map(String::from),
+            fenced: it.is_fenced,
+        }))
+    }
+}
+
+impl Quorum {
+    #[doc(hidden)]
+    pub fn read(response: &DescribeQuorumResponse<'_>) -> Result<Quorum> {
+        check(response.error_code, response.error_message.as_deref())?;
+        let log = response.topics.first().and_then(|topic| topic.partitions.first());
+        let log = log.ok_or_else(Error::left_out)?;
+        let now = log.current_voters.iter().map(|it| it.last_fetch_timestamp).max().unwrap_or(0);
+        let behind = |ahead: i64, at: i64| (at >= 0).then(|| ahead.max(at) - at);
+        let voters = log.current_voters.iter().map(|it| Voter {
+            id: it.replica_id,
+            lag: behind(log.high_watermark, it.log_end_offset),
+            silent_ms: behind(now, it.last_fetch_timestamp),
+        });
+        let leader = Some(log.leader_id).filter(|id| *id >= 0);
+        Ok(Quorum { leader, epoch: log.leader_epoch, voters: voters.collect() })
+    }
 }
 
 impl Admin {
@@ -85,12 +115,7 @@ impl Admin {
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
         let described = self.call_once(To::Any, &request, |response| {
             check(response.error_code, None)?;
-            Ok(Vec::from_iter(response.brokers.iter().map(|it| Broker {
-                id: it.broker_id,
-                address: target::address(&it.host, it.port),
-                rack: it.rack.map(String::from),
-                fenced: it.is_fenced,
-            })))
+            Ok(Cluster::read_brokers(&response))
         });
         cluster.brokers = described.unwrap_or(cluster.brokers);
         cluster.brokers.sort_by_key(|broker| broker.id);
@@ -111,21 +136,7 @@ impl Admin {
     pub fn quorum_at(&mut self, to: To) -> Result<Quorum> {
         let partitions = vec![RequestPartition { partition_index: 0 }].into();
         let topics = vec![RequestTopic { topic_name: "__cluster_metadata", partitions }].into();
-        self.call_once(to, &DescribeQuorumRequest { topics }, |response| {
-            check(response.error_code, response.error_message.as_deref())?;
-            let log = response.topics.first().and_then(|topic| topic.partitions.first());
-            let log = log.ok_or_else(Error::left_out)?;
-            let now =
-                log.current_voters.iter().map(|it| it.last_fetch_timestamp).max().unwrap_or(0);
-            let behind = |ahead: i64, at: i64| (at >= 0).then(|| ahead.max(at) - at);
-            let voters = log.current_voters.iter().map(|it| Voter {
-                id: it.replica_id,
-                lag: behind(log.high_watermark, it.log_end_offset),
-                silent_ms: behind(now, it.last_fetch_timestamp),
-            });
-            let leader = Some(log.leader_id).filter(|id| *id >= 0);
-            Ok(Quorum { leader, epoch: log.leader_epoch, voters: voters.collect() })
-        })
+        self.call_once(to, &DescribeQuorumRequest { topics }, |response| Quorum::read(&response))
     }
 
     /// The controller quorum (KIP-836). Without an active controller, this takes up to 3 s.

@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinator::cluster::features::TIER_VERSION;
 use engine::ids::TopicId;
-use net::wire::health::{DescribeHealthRequest, HealthOfDir, StartScrubRequest};
+use net::wire::ErrorCode;
+use net::wire::health::{
+    DescribeHealthRequest, DescribeHealthResponse, HealthOfDir, StartScrubRequest,
+};
 use serde::Serialize;
 
 use super::{
-    Admin, BucketFault, Cluster, Each, Result, TierBytes, To, Topic, TopicPartition, check,
+    Admin, BucketFault, Cluster, Each, Error, Result, TierBytes, To, Topic, TopicPartition, check,
 };
 
 /// The troubles of one broker. Its counts begin at its start.
@@ -48,6 +52,24 @@ pub struct Healing {
     pub version: String,
     /// The commit that it was built from.
     pub commit: String,
+    /// Its `metadata.log.dir`, if it has one.
+    pub metadata_dir: Option<DirProgress>,
+    /// How far its machine's clock is ahead of the caller's, in milliseconds; `None` before 0.3.
+    pub clock_ahead_ms: Option<i64>,
+    /// The dedicated controllers that have answered it, by id. Only the first broker that answers is asked for them.
+    pub controllers: BTreeMap<i32, ControllerHealth>,
+}
+
+/// The troubles of a dedicated controller. One before 0.3 tells only its release.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ControllerHealth {
+    /// Its release.
+    pub release: Release,
+    /// The directory of its metadata.
+    pub metadata_dir: Option<DirProgress>,
+    /// How far its machine's clock is ahead of the caller's, in milliseconds.
+    pub clock_ahead_ms: Option<i64>,
 }
 
 /// The release of a node.
@@ -123,6 +145,57 @@ impl DirProgress {
     }
 }
 
+impl Healing {
+    /// Reads a response that has arrived at `now_ms`.
+    #[doc(hidden)]
+    pub fn read(response: &DescribeHealthResponse<'_>, now_ms: i64) -> Result<Healing> {
+        check(response.error_code, None)?;
+        let ahead = |wall_ms: i64| (wall_ms != -1).then(|| wall_ms.saturating_sub(now_ms));
+        let controllers = response.controllers.iter().map(|it| {
+            let controller = ControllerHealth {
+                metadata_dir: it.metadata_dirs.first().map(|dir| DirProgress::of(&dir)),
+                clock_ahead_ms: ahead(it.wall_ms),
+                release: Release { version: it.version.into(), commit: it.commit.into() },
+            };
+            (it.node_id, controller)
+        });
+        let damaged = response.damaged.iter().map(|it| Damaged {
+            id: TopicPartition::new(&it.topic, it.partition),
+            why: it.why.to_string(),
+        });
+        Ok(Healing {
+            dirs: response.dirs.iter().map(|dir| DirProgress::of(&dir)).collect(),
+            damaged: damaged.collect(),
+            repairs: count(response.repairs),
+            repair_bytes: count(response.repair_bytes),
+            resigned: count(response.resigned),
+            awaiting_logs: count(response.awaiting_logs),
+            handover_age_ms: response.handover_age_ms.try_into().ok(),
+            failed_dirs: count(response.failed_dirs.into()),
+            offline: count(response.offline),
+            shards: count(response.shards.into()),
+            active_shards: response.active_shards.try_into().ok(),
+            shard_loads: response
+                .shard_loads
+                .iter()
+                .map(|it| (count(it.into()) + 5) / 10)
+                .collect(),
+            shard_moves: count(response.shard_moves),
+            version: response.version.to_string(),
+            commit: response.commit.to_string(),
+            bucket_faults: response.bucket_faults.iter().map(BucketFault::of).collect(),
+            tiers: response
+                .tiers
+                .iter()
+                .map(|it| (it.topic.to_string(), TierBytes::of(&it)))
+                .collect(),
+            metadata_dir: response.metadata_dirs.first().map(|dir| DirProgress::of(&dir)),
+            clock_ahead_ms: ahead(response.wall_ms),
+            controllers: controllers.collect(),
+        })
+    }
+}
+
 impl Admin {
     /// Asks each broker of `cluster` that is not fenced. An earlier release gives an error.
     pub fn healing(&mut self, cluster: &Cluster) -> Each<i32, Healing> {
@@ -132,7 +205,8 @@ impl Admin {
             if self.known.broker(broker.id).is_none() {
                 self.known.brokers.push(broker.clone());
             }
-            all.insert(broker.id, self.healing_of(broker.id));
+            let asks_controllers = all.values().all(Result::is_err);
+            all.insert(broker.id, self.healing_of(broker.id, asks_controllers));
         }
         all
     }
@@ -169,40 +243,16 @@ impl Admin {
         shards
     }
 
-    fn healing_of(&mut self, id: i32) -> Result<Healing> {
-        self.call_extension(To::Broker(id), &DescribeHealthRequest::default(), |response| {
-            check(response.error_code, None)?;
-            let damaged = response.damaged.iter().map(|it| Damaged {
-                id: TopicPartition::new(&it.topic, it.partition),
-                why: it.why.to_string(),
-            });
-            Ok(Healing {
-                dirs: response.dirs.iter().map(|dir| DirProgress::of(&dir)).collect(),
-                damaged: damaged.collect(),
-                repairs: count(response.repairs),
-                repair_bytes: count(response.repair_bytes),
-                resigned: count(response.resigned),
-                awaiting_logs: count(response.awaiting_logs),
-                handover_age_ms: response.handover_age_ms.try_into().ok(),
-                failed_dirs: count(response.failed_dirs.into()),
-                offline: count(response.offline),
-                shards: count(response.shards.into()),
-                active_shards: response.active_shards.try_into().ok(),
-                shard_loads: response
-                    .shard_loads
-                    .iter()
-                    .map(|it| (count(it.into()) + 5) / 10)
-                    .collect(),
-                shard_moves: count(response.shard_moves),
-                version: response.version.into(),
-                commit: response.commit.into(),
-                bucket_faults: response.bucket_faults.iter().map(BucketFault::of).collect(),
-                tiers: response
-                    .tiers
-                    .iter()
-                    .map(|it| (it.topic.to_string(), TierBytes::of(&it)))
-                    .collect(),
-            })
+    fn healing_of(&mut self, id: i32, asks_controllers: bool) -> Result<Healing> {
+        // The API came with that feature, and the release before closes the connection.
+        if !self.features(To::Broker(id))?.iter().any(|feature| feature.name == TIER_VERSION) {
+            let why = "this broker tells no troubles: it is an older release, or not Ringbolt";
+            return Err(Error::Refused(ErrorCode::UnsupportedVersion, why.into()));
+        }
+        let mut request = DescribeHealthRequest::default();
+        request.asks_controllers = asks_controllers;
+        self.call_extension(To::Broker(id), &request, |response| {
+            Healing::read(&response, crate::units::now())
         })
     }
 

@@ -10,9 +10,11 @@ use super::{
 };
 use crate::units;
 
+mod clocks;
 mod healing;
 mod limits;
 mod redundancy;
+mod unchecked;
 
 pub use healing::slower_than;
 pub use limits::ReachedLimit;
@@ -25,6 +27,16 @@ const SILENT_MS_MAX: i64 = 5_000;
 const SKEW_TIMES_MAX: u64 = 4;
 /// Largest partition whose skew does not matter, in bytes.
 const SMALL_BYTES_MAX: u64 = 16 << 20;
+/// The warnings that fail `--check`: with them, the loss of one more node may stop clients, or nobody knows.
+const FAILING_WARNINGS: [&str; 7] = [
+    unchecked::UNCHECKED,
+    "under-replicated",
+    "too-few-replicas",
+    "voter-silent",
+    "voters-missing",
+    "voters-even",
+    "dir-slow",
+];
 
 /// The state of a cluster, with all topics or one. Parts that the principal may not see are empty.
 #[derive(Clone, Debug, Default)]
@@ -69,7 +81,7 @@ pub struct Finding {
     /// `too-few-replicas`, `limit-reached`, `dir-stalled`, `dir-slow`, `dir-recovering`, `broker-cut-off`,
     /// `broker-unreached`, `awaiting-logs`, `shards-unequal`, `replica-damaged`, `bucket-denied`,
     /// `bucket-missing`, `bucket-throttled`, `bucket-unreachable`, `bucket-refusing`, `bucket-read-only`,
-    /// `object-missing` or `object-damaged`.
+    /// `object-missing`, `object-damaged`, `wrong-clock` or `unchecked`.
     pub kind: &'static str,
     /// The incident in `ringbolt help incidents`.
     pub incident: &'static str,
@@ -106,11 +118,15 @@ impl Admin {
     /// Gathers the state of the cluster, with one topic or all.
     pub fn snapshot(&mut self, topic: Option<&str>) -> Result<Snapshot> {
         let cluster = self.cluster()?;
-        let topics = match topic {
+        let mut topics = match topic {
             Some(name) => vec![self.topic(name)?],
             None => self.topics()?,
         };
         let dirs = self.log_dirs(topic.and(topics.first()).map(Topic::ids).as_deref())?;
+        if topic.is_none() && !unchecked::unlisted(&dirs, &topics).is_empty() {
+            // They may be new rather than hidden.
+            topics = self.topics()?;
+        }
         let quorum = self.quorum().ok();
         let short = topics
             .iter()
@@ -208,14 +224,26 @@ pub fn health(snapshot: &Snapshot) -> Vec<Finding> {
     found
 }
 
-/// The same with the troubles that the brokers have told [`Admin::healing`].
+/// The same with the troubles that the brokers have told [`Admin::healing`]. For a whole cluster, it also names what could
+/// not be checked.
 pub fn health_with(snapshot: &Snapshot, healing: &Each<i32, Healing>) -> Vec<Finding> {
     let mut found = healing::findings(healing);
-    let is_asked_for = |name: &String| snapshot.topics.iter().any(|topic| topic.name == *name);
-    found.retain(|it| it.topic.as_ref().is_none_or(is_asked_for));
     found.extend(health(snapshot));
+    if snapshot.is_of_one_topic {
+        let is_asked_for = |name: &String| snapshot.topics.iter().any(|topic| topic.name == *name);
+        found.retain(|it| it.topic.as_ref().is_none_or(is_asked_for));
+    } else {
+        found.extend(clocks::findings(healing));
+        found.extend(unchecked::findings(snapshot, healing, &found));
+    }
     found.sort_by_key(|finding| finding.severity);
     found
+}
+
+/// Whether `ringbolt cluster status --check` fails with these findings.
+#[doc(hidden)]
+pub fn fails_check(found: &[Finding]) -> bool {
+    found.iter().any(|it| it.severity == Severity::Critical || FAILING_WARNINGS.contains(&it.kind))
 }
 
 fn of_quorum(quorum: &Quorum) -> Vec<Finding> {

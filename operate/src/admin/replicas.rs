@@ -67,7 +67,8 @@ impl LogDir {
         space.is_some_and(|(usable, total)| usable <= (total / 32).min(1 << 30) + (8 << 20))
     }
 
-    fn read(dir: describe_log_dirs::LogDir<'_>) -> LogDir {
+    #[doc(hidden)]
+    pub fn read(dir: describe_log_dirs::LogDir<'_>) -> LogDir {
         let mut replicas = Vec::new();
         for topic in &dir.topics {
             replicas.extend(topic.partitions.iter().map(|it| Replica {

@@ -64,7 +64,8 @@ impl Topic {
         self.partitions.iter().map(|it| TopicPartition::new(&self.name, it.partition)).collect()
     }
 
-    fn read(topic: &ResponseTopic<'_>) -> (String, Result<Topic>) {
+    #[doc(hidden)]
+    pub fn read(topic: &ResponseTopic<'_>) -> (String, Result<Topic>) {
         let name = topic.name.as_deref().unwrap_or_default().to_owned();
         let mut partitions = Vec::from_iter(topic.partitions.iter().map(|it| Partition {
             partition: it.partition_index,

@@ -1,6 +1,6 @@
 //! `ringbolt cluster status`: brokers, disks, the quorum, and where it hurts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -8,21 +8,13 @@ use serde_json::{Value, json};
 use super::output::{list, or_dash, progress, table};
 use super::{Connection, Exit, Outcome};
 use crate::admin::{
-    Admin, Each, Error, Finding, Healing, Severity, Snapshot, TierBytes, health_with, slower_than,
+    Each, Error, Finding, Healing, Severity, Snapshot, TierBytes, fails_check, health_with,
+    slower_than,
 };
 use crate::units::{bytes, count, duration, plural};
 
 /// Most findings in the output for people.
 const FINDINGS_MAX: usize = 20;
-/// The warnings that fail `--check`: with them, the loss of one more node may stop clients.
-const FAILING_WARNINGS: [&str; 6] = [
-    "under-replicated",
-    "too-few-replicas",
-    "voter-silent",
-    "voters-missing",
-    "voters-even",
-    "dir-slow",
-];
 
 pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
     let mut admin = connection.admin()?;
@@ -127,7 +119,7 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
             list(untold)
         );
     }
-    let (controllers, controller_table) = controllers(&mut admin, &snapshot, &healing);
+    let (controllers, controller_table) = controllers(&snapshot, &healing);
     let mut text = vec![
         head,
         table(
@@ -159,22 +151,15 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
         "tiers": tiers, "controllers": controllers,
     });
     connection.show(&value, text.join("\n\n"))?;
-    let is_critical = found.iter().any(|it| it.severity == Severity::Critical);
-    let is_behind = found.iter().any(|it| FAILING_WARNINGS.contains(&it.kind));
-    if check && (is_critical || is_behind) { Err(Exit(1).into()) } else { Ok(()) }
+    if check && fails_check(&found) { Err(Exit(1).into()) } else { Ok(()) }
 }
 
 /// The voters that are no brokers, for programs and, if there are any, for people.
-fn controllers(
-    admin: &mut Admin,
-    snapshot: &Snapshot,
-    healing: &Each<i32, Healing>,
-) -> (Vec<Value>, Option<String>) {
+fn controllers(snapshot: &Snapshot, healing: &Each<i32, Healing>) -> (Vec<Value>, Option<String>) {
     let voters = snapshot.quorum.iter().flat_map(|it| &it.voters).map(|it| it.id);
     let ids = Vec::from_iter(voters.filter(|id| snapshot.cluster.broker(*id).is_none()));
-    let asked = healing.iter().find(|(_, told)| !ids.is_empty() && told.is_ok());
-    let releases =
-        asked.and_then(|(id, _)| admin.controller_releases(*id).ok()).unwrap_or_default();
+    let told = healing.values().flatten().flat_map(|it| &it.controllers);
+    let releases = BTreeMap::from_iter(told.map(|(id, it)| (*id, &it.release)));
     let values = ids.iter().map(|id| {
         let (version, commit) = releases.get(id).map(|it| (&it.version, &it.commit)).unzip();
         json!({ "id": id, "version": version, "commit": commit })

@@ -29,8 +29,6 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     let tone = |is_so, tone| if is_so { tone } else { "" };
     let stored =
         snapshot.dirs.values().flatten().flatten().map(LogDir::bytes).reduce(u64::saturating_add);
-    let unseen =
-        snapshot.dirs.values().find_map(|it| it.as_ref().err().filter(|it| it.code().is_some()));
     let traffic = {
         let traffic = console.traffic.lock().unwrap_or_else(PoisonError::into_inner);
         traffic.draw(
@@ -44,11 +42,7 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
             .title { h1 { "Overview" } small { "cluster " (snapshot.cluster.id) " · Ringbolt " (crate::version::LONG) } }
             .notes {
                 (findings(&found))
-                @if let Some(error) = unseen {
-                    (note("idle", "Partial view.", format!("Disks and the quorum need Describe on the cluster: {error}.")))
-                } @else if snapshot.quorum.is_none() {
-                    (note("warn", "Partial view.", "No broker tells the state of the quorum."))
-                } @else if found.is_empty() {
+                @if found.is_empty() {
                     (note("ok", "Healthy.", "All brokers serve, all replicas are in sync, and all disks have room."))
                 }
             }

@@ -19,11 +19,18 @@ pub(super) fn findings(all: &Each<i32, Healing>) -> Vec<Finding> {
     let mut found = Vec::new();
     for (&id, healing) in all.iter().filter_map(|(id, it)| Some((id, it.as_ref().ok()?))) {
         let of_dirs = healing.dirs.iter().filter_map(|dir| of_dir(all, dir));
+        let of_dirs = of_dirs.chain(healing.metadata_dir.as_ref().and_then(of_metadata));
         let of_topics = healing.damaged.chunk_by(|a, b| a.id.topic == b.id.topic).map(of_damage);
         let of_bucket = healing.bucket_faults.chunk_by(|a, b| a.cause == b.cause).map(of_bucket);
         found.extend(of_dirs.chain(of_broker(healing)).chain(of_topics).chain(of_bucket).map(
             |it| Finding { text: format!("Broker {id}: {}.", it.text), broker: Some(id), ..it },
         ));
+        for (id, controller) in &healing.controllers {
+            let finding = controller.metadata_dir.as_ref().and_then(of_metadata);
+            found.extend(
+                finding.map(|it| Finding { text: format!("Controller {id}: {}.", it.text), ..it }),
+            );
+        }
     }
     found.extend(of_shards(all));
     found
@@ -73,6 +80,20 @@ fn of_dir(all: &Each<i32, Healing>, dir: &DirProgress) -> Option<Finding> {
         _ => return None,
     };
     Some(Finding::new(severity, kind, "stalled-disk", format!("{} {state}", dir.path)))
+}
+
+/// A voter cannot vote without its disk.
+fn of_metadata(dir: &DirProgress) -> Option<Finding> {
+    let (kind, incident, state) = match &*dir.state {
+        "stalled" => {
+            let time = duration(Duration::from_millis(dir.stalled_ms));
+            ("dir-stalled", "stalled-disk", format!("has completed no write for {time}"))
+        }
+        "full" => ("dir-full", "disk-full", "is full".into()),
+        _ => return None,
+    };
+    let text = format!("{}, which holds its metadata, {state}", dir.path);
+    Some(Finding::new(Severity::Critical, kind, incident, text))
 }
 
 fn of_broker(healing: &Healing) -> Vec<Finding> {

@@ -106,3 +106,35 @@ fn an_internal_topic_has_its_factor_if_there_are_enough_brokers() {
     };
     assert_eq!([(2, 3), (3, 2), (3, 3)].map(with), ["", "", "too-few-replicas"]);
 }
+
+#[test]
+fn what_was_not_checked_fails_the_check() {
+    use net::wire::ErrorCode::{ClusterAuthorizationFailed, UnsupportedVersion};
+    type Told = Each<i32, Healing>;
+    let fails = |change: fn(&mut Snapshot, &mut Told)| {
+        let voters = vec![Voter { id: 1, lag: Some(0), silent_ms: Some(0) }];
+        let mut snapshot = Snapshot {
+            quorum: Some(Quorum { leader: Some(1), epoch: 1, voters }),
+            dirs: [(1, Ok(vec![LogDir::default()]))].into(),
+            redundancy: [("controller.quorum.voters".into(), 1)].into(),
+            ..Snapshot::default()
+        };
+        snapshot.cluster.brokers.push(Broker { id: 1, ..Broker::default() });
+        let mut told = [(1, Ok(Healing { clock_ahead_ms: Some(0), ..Healing::default() }))].into();
+        change(&mut snapshot, &mut told);
+        let found = health_with(&snapshot, &told);
+        assert!(found.iter().all(|it| it.kind == "unchecked"), "{found:?}");
+        fails_check(&found)
+    };
+    assert!(!fails(|_, _| {}));
+    assert!(!fails(|_, told| _ = told.insert(1, Err(UnsupportedVersion.into()))));
+    assert!(fails(|_, told| _ = told.insert(1, Err(Error::Unreached("silent".into())))));
+    assert!(fails(|it, _| _ = it.dirs.insert(1, Err(ClusterAuthorizationFailed.into()))));
+    assert!(fails(|it, _| it.redundancy.clear()));
+    assert!(fails(|it, _| it.quorum = None));
+    assert!(fails(|it, _| it.quorum.as_mut().unwrap().voters[0].id = 101));
+    assert!(fails(|it, _| {
+        let hidden = Replica { id: TopicPartition::new("t", 0), bytes: 0, future: false };
+        it.dirs.insert(1, Ok(vec![LogDir { replicas: vec![hidden], ..LogDir::default() }]));
+    }));
+}
