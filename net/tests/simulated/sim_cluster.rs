@@ -17,6 +17,9 @@
 //!
 //! Nodes die behind proxies, and a copy of the cluster runs beside it (`sim_cluster/surroundings.rs`).
 //!
+//! Firewalls refuse, proxies close and names are slow (`sim_cluster/barriers.rs`), and the status has to tell of faults that
+//! stay (`sim_cluster/status.rs`).
+//!
 //! Thirty brokers lose a rack (`sim_cluster/racks.rs`).
 //!
 //! A single broker is a cluster of one, with a workload of its own (`sim_cluster/single.rs`).
@@ -25,6 +28,8 @@
 //! `SIM_GROUPS`, `SIM_COPIES` and `SIM_IDENTITIES` add their part to every seed of a cluster, and
 //! `SIM_SHOW=LEVEL` prints the events and the nodes' logs.
 
+#[path = "sim_cluster/barriers.rs"]
+mod barriers;
 #[path = "sim_cluster/batches.rs"]
 mod batches;
 #[path = "sim_cluster/bucket.rs"]
@@ -91,6 +96,8 @@ mod scenarios;
 mod share_worker;
 #[path = "sim_cluster/single.rs"]
 mod single;
+#[path = "sim_cluster/status.rs"]
+mod status;
 #[path = "sim_cluster/stored.rs"]
 mod stored;
 #[path = "sim_cluster/surroundings.rs"]
@@ -411,6 +418,39 @@ fn surroundings_mutants_are_caught() {
     let how = catch_active(CopyWritesBucket, with_a_copy(with_tiers()));
     assert!(how.starts_with("CopiesAreHarmless"), "{how}");
     catch_active(JoinsInheritedBrokers, plain);
+}
+
+fn with_networks() -> Setup {
+    Setup { surroundings: Some(Surroundings::Networks), ..Setup::default() }
+}
+
+fn with_lasting_harm() -> Setup {
+    let settings = &[("log.dir.stall.timeout.ms", "600")];
+    Setup { surroundings: Some(Surroundings::LastingHarm), settings, ..Setup::default() }
+}
+
+#[test]
+fn networks_act_like_silence_and_the_status_is_true() {
+    let setup =
+        |seed: u64| if seed.is_multiple_of(2) { with_networks() } else { with_lasting_harm() };
+    let runs = run_each(setup, 20, &[]);
+    assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
+    assert_mean(&runs, "faults that harmed a client", 0.35, |run| Some(run.harms));
+}
+
+#[test]
+fn network_and_status_mutants_are_caught() {
+    use coordinator::controller::HealingMutant::*;
+    fn catch_by<M: Copy + Debug + 'static>(mutant: M, setup: Setup, invariant: &str) {
+        let how = seeds::catch(mutant, |seed, it| engine::mutants::with(it, || run(seed, setup)));
+        assert!(how.starts_with(invariant), "{how}");
+    }
+    catch_by(NamesNotKept, with_networks(), "EverythingIsAcknowledged");
+    catch_by(ResetIsDeath, with_networks(), "BarriersActLikeSilence");
+    catch_by(NeverInDoubt, with_networks(), "BarriersActLikeSilence");
+    catch_by(RefusalIsDeath, with_networks(), "CutOffLeaderResigns");
+    catch_by(ResignedLeaderHolds, with_networks(), "CutOffLeaderResigns");
+    catch_by(engine::store::StoreMutant::DamageNotMarked, with_lasting_harm(), "StatusIsTrue");
 }
 
 #[test]

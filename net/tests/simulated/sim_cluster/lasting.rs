@@ -57,7 +57,7 @@ impl World {
     }
 
     /// A partition and the machine of its leader.
-    fn some_leader(&self) -> (Place, &Machine) {
+    pub fn some_leader(&self) -> (Place, &Machine) {
         let place = Place { topic: 1, partition: self.random.below(2) as i32 };
         let leader = self.machines.iter().find(|it| it.id == self.leader_of(place));
         (place, leader.unwrap_or_else(|| self.some(Role::serves)))

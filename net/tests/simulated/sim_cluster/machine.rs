@@ -81,6 +81,8 @@ pub struct Numbers {
     pub is_secure: bool,
     /// Whether the brokers stand in racks.
     pub has_racks: bool,
+    /// Whether the nodes know each other by host names.
+    pub has_names: bool,
     /// If set, it decides how many shards, 1 to 4, each life of each broker has.
     pub uneven: Option<u64>,
     /// Whether partitions move between shards at random. Otherwise their placement is fixed.
@@ -110,6 +112,7 @@ impl Numbers {
             single: None,
             is_secure: false,
             has_racks: false,
+            has_names: false,
             uneven: None,
             shards_move: false,
             settings: &[],
@@ -213,6 +216,14 @@ impl Machine {
         SocketAddr::new(SimNet::address(&self.node), port)
     }
 
+    /// The `host:port` by which other nodes know one of its ports.
+    pub fn endpoint(&self, port: u16) -> String {
+        match self.numbers.has_names {
+            true => format!("{}:{port}", self.name()),
+            false => self.address(port).to_string(),
+        }
+    }
+
     /// Its data directory.
     pub fn data(&self) -> String {
         format!("/data-{}", self.directories.get())
@@ -251,6 +262,10 @@ impl Machine {
         ];
         if self.role.serves() {
             settings.push(("inter.broker.listener.name", "REPLICATION".to_owned()));
+        }
+        if self.role.serves() && self.numbers.has_names {
+            let advertised = format!("{},REPLICATION://{}", listeners[0], self.endpoint(PEER_PORT));
+            settings.push(("advertised.listeners", advertised));
         }
         if self.numbers.has_racks {
             settings.push(("broker.rack", super::racks::rack_of(self.id).to_string()));

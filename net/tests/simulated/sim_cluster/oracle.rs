@@ -58,6 +58,10 @@ pub enum Invariant {
     DeathIsNoticed,
     /// In a cluster: a leader that is cut off soon acknowledges nothing.
     CutOffLeaderResigns,
+    /// In a cluster: a firewall or a proxy fences no broker and costs no record where dropped packets would not.
+    BarriersActLikeSilence,
+    /// The status fails for as long as a fault harms a client, and passes without one.
+    StatusIsTrue,
     /// In a cluster: a stall of all disks changes no leader.
     SharedStallMovesNothing,
     /// In a cluster: damage is repaired while some replica has each record.

@@ -2,6 +2,7 @@
 //! A plain one sends once, with any acks.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 use std::time::Duration;
 
 use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence};
@@ -180,6 +181,14 @@ impl Producing {
         ended
     }
 
+    /// Sends a plain batch with acks=all that may wait for a minute, and returns its connection.
+    pub async fn send_patiently(&mut self, leader: i32, place: Place) -> Come<Rc<Line>> {
+        self.rounds += 1;
+        let line = self.member.line(leader).await?;
+        let batch = self.make(place, None, self.rounds)?;
+        send_within(&line, place, &batch.bytes, (-1, 60_000)).await.map(|()| line)
+    }
+
     async fn identify(&mut self) -> Come<i64> {
         let line = self.member.any().await?;
         let answer = line.call(&InitProducerIdRequest::default(), 4).await?;
@@ -238,6 +247,15 @@ impl Producing {
 }
 
 pub async fn send(line: &Line, place: Place, bytes: &[u8], acks: i16) -> Come {
+    send_within(line, place, bytes, (acks, 1_000)).await
+}
+
+async fn send_within(
+    line: &Line,
+    place: Place,
+    bytes: &[u8],
+    (acks, timeout_ms): (i16, i32),
+) -> Come {
     let records = Some(Records::Here(bytes));
     let partitions = [RequestPartition { index: place.partition, records }];
     let topics = [RequestTopic {
@@ -246,7 +264,7 @@ pub async fn send(line: &Line, place: Place, bytes: &[u8], acks: i16) -> Come {
         ..Default::default()
     }];
     let topics = (&topics).into();
-    let message = ProduceRequest { acks, timeout_ms: 1_000, topics, ..Default::default() };
+    let message = ProduceRequest { acks, timeout_ms, topics, ..Default::default() };
     line.send(&message, VERSION, acks != 0).await
 }
 

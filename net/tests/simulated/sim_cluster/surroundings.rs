@@ -25,6 +25,10 @@ const PLACE: Place = Place { topic: 1, partition: 0 };
 pub enum Surroundings {
     Proxies,
     Copy,
+    /// See [`super::barriers`].
+    Networks,
+    /// See [`super::status`].
+    LastingHarm,
 }
 
 impl World {
@@ -32,6 +36,8 @@ impl World {
         self.in_sync().await?;
         match surroundings {
             Surroundings::Proxies => self.rot_behind_proxies().await?,
+            Surroundings::Networks => Box::pin(self.meet_networks()).await?,
+            Surroundings::LastingHarm => Box::pin(self.meet_lasting_harm()).await?,
             Surroundings::Copy => {
                 match self.machines.iter().find(|it| it.role == Role::Coordinator) {
                     Some(original) if self.random.chance(1, 3) => self.start_twin(original).await?,

@@ -106,6 +106,8 @@ pub struct Summary {
     pub tiered: Option<(u64, u64)>,
     /// Moves of partitions between shards, and attempts that were given up.
     pub shard_moves: [u64; 2],
+    /// Faults that harmed a client while the status was examined.
+    pub harms: u64,
 }
 
 /// The summary of a run's groups.
@@ -140,6 +142,8 @@ pub struct World {
     /// The client that deletes records of the operator's topic, and how often that was acknowledged.
     pub deleter: Option<Operator>,
     pub deletions: Cell<u64>,
+    /// See [`Summary::harms`].
+    pub harms: Cell<u64>,
     /// How many controllers are to be replaced.
     replacements: usize,
     /// The client without ACLs. There is one exactly if the listeners authenticate.
@@ -182,6 +186,7 @@ pub fn run_world(world: World, setup: Setup) -> Result<Summary, String> {
         groups: world.groups.as_ref().map(Groups::summary),
         copied: world.copies.as_ref().map(|copies| copies.copied.get()),
         deletions: world.deletions.get(),
+        harms: world.harms.get(),
         shard_moves: [0, 1].map(|at| world.machines.iter().map(|it| it.shard_moves()[at]).sum()),
         moves: world.link.as_ref().map(|link| link.moves.value()),
         accepted: world.shares.as_ref().map(Shares::accepted),
@@ -219,6 +224,11 @@ impl World {
             // A repair gives up before the dead are fenced.
             numbers.session += Duration::from_secs(4);
         }
+        if setup.surroundings == Some(Surroundings::Networks) {
+            // As with the defaults, a session outlasts a short fault and the retry of a connection.
+            numbers.session += Duration::from_secs(3);
+            numbers.has_names = true;
+        }
         let roles: Vec<(i32, Role)> = match random.chance(1, 3) {
             _ if setup.is_single => vec![(1, Role::Single)],
             both if setup.racks => super::racks::roles(both),
@@ -235,10 +245,11 @@ impl World {
         let voters: Vec<(BrokerId, String)> = machines
             .iter()
             .filter(|machine| machine.role.votes())
-            .map(|machine| (BrokerId(machine.id), machine.address(CONTROL_PORT).to_string()))
+            .map(|machine| (BrokerId(machine.id), machine.endpoint(CONTROL_PORT)))
             .collect();
         for machine in &mut machines {
             machine.meet(voters.clone());
+            SimNet::of(sim.executor()).set_name(&machine.name(), &machine.node);
         }
         let clients: Vec<Node> = (0..PRODUCERS + CONSUMERS + 3).map(|_| sim.node()).collect();
         let oracle = Rc::new(Oracle::new(setup.is_shown));
@@ -275,6 +286,7 @@ impl World {
             operator: None,
             deleter: None,
             deletions: Cell::new(0),
+            harms: Cell::new(0),
             replacements: setup.replacements,
             intruder: is_secure.then(|| Intruder::new(sim.node())),
             faults: RefCell::default(),
@@ -689,7 +701,7 @@ impl World {
 }
 
 /// A topic's id; `None` if it was there.
-async fn create_once(
+pub async fn create_once(
     admin: &ClusterClient,
     name: &str,
     partitions: i32,

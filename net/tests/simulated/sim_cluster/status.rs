@@ -1,0 +1,242 @@
+//! Faults that the cluster cannot heal. For as long as one of them harms a client, `ringbolt cluster status --check` must
+//! fail, also after restarts. The status is that of the command, from the answers of the simulated brokers.
+
+use std::time::Duration;
+
+use engine::env::Env;
+use engine::ids::{PartitionIndex, TopicPartition};
+use net::env::sim::Barrier;
+use net::wire::describe_cluster::DescribeClusterRequest;
+use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use net::wire::describe_quorum::{DescribeQuorumRequest, RequestPartition, RequestTopic};
+use net::wire::health::DescribeHealthRequest;
+use net::wire::metadata::{MetadataRequest, MetadataResponse};
+use operate::admin::{
+    Cluster, Each, Error, Finding, Healing, LogDir, Quorum, Snapshot, Topic, fails_check,
+    health_with,
+};
+
+use super::client::ClusterClient;
+use super::consumer::read_whole;
+use super::identities::NODE;
+use super::line::{Client, Come, Stop};
+use super::machine::{CLIENT_PORT, Machine, Role};
+use super::oracle::{Invariant, Kept, Place, broken};
+use super::producer::Producing;
+use super::rot::stored;
+use super::world::{TOPICS, World, create_once};
+
+/// The numbers and the random streams of the client that is harmed, and of the one that asks for the status.
+const PROBE: u32 = 6_200;
+const OBSERVER: u32 = 6_201;
+const PLACE: Place = Place { topic: 1, partition: 0 };
+/// A client is harmed if so many attempts in a row fail.
+const ATTEMPTS: u32 = 3;
+/// The longest wait for one answer about the status.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// What a client tries.
+#[derive(Clone, Copy, Debug)]
+enum Need {
+    Write,
+    Read,
+    CreateTopic,
+}
+
+impl World {
+    pub async fn meet_lasting_harm(&self) -> Kept {
+        let member = self.member_on(&self.sim.node(), PROBE, "plain-probe");
+        let probe = &mut Producing::new(member, PROBE);
+        let observer = &self.member_on(&self.sim.node(), OBSERVER, &format!("{NODE}-status"));
+        self.writes_resume(probe).await?;
+        self.passes_soon(observer).await?;
+        let of_role = |is: fn(Role) -> bool| self.machines.iter().filter(move |it| is(it.role));
+        let need = match self.random.below(6) {
+            0 => {
+                self.event("world", format_args!("the disks of all brokers stall"));
+                of_role(Role::serves).for_each(|it| it.node.disk().set_hang(true));
+                Need::Write
+            }
+            1 => {
+                self.event("world", format_args!("the disks of all controllers stall"));
+                of_role(Role::votes).for_each(|it| it.node.disk().set_hang(true));
+                Need::CreateTopic
+            }
+            2 => {
+                self.event("world", format_args!("the disks of all brokers are full"));
+                for disk in of_role(Role::serves).map(|it| it.node.disk()) {
+                    disk.set_capacity(Some(disk.used() + 8_192));
+                }
+                Need::Write
+            }
+            3 => {
+                let barrier = [Barrier::Firewall, Barrier::Proxy][self.random.below(2) as usize];
+                of_role(Role::serves).skip(1).for_each(|it| self.surround(it, barrier));
+                Need::Write
+            }
+            _ => return self.rot_all_replicas(probe, observer).await,
+        };
+        // Until then timeouts have not told the fault from a delay.
+        let numbers = &self.machines[0].numbers;
+        self.sim.sleep(2 * numbers.session.max(numbers.lag_max) + Duration::from_secs(6)).await;
+        self.status_is_true(probe, observer, need).await?;
+        self.heal();
+        self.passes_soon(observer).await
+    }
+
+    /// No replica has an intact copy of the first batch. The brokers restart before the status is asked.
+    async fn rot_all_replicas(&self, probe: &mut Producing, observer: &ClusterClient) -> Kept {
+        let topic = self.image().topic(TOPICS[PLACE.topic].name).expect("it was created").id;
+        let id = TopicPartition { topic, partition: PartitionIndex(PLACE.partition) };
+        let flip_all = || {
+            for machine in self.machines.iter().filter(|it| it.role.serves()) {
+                let first = stored(machine, id).into_iter().next().expect("the probe has written");
+                assert!(machine.node.disk().rot(&first.path, 8 * first.bytes.end - 1));
+            }
+        };
+        self.restart_brokers().await?;
+        self.event("world", format_args!("the first batch of {id} rots on all replicas"));
+        flip_all();
+        self.restart_brokers().await?;
+        // A read finds it, unless the page cache still has the right bytes.
+        if self.is_harmed(probe, Need::Read).await? {
+            self.restart_brokers().await?;
+            self.status_is_true(probe, observer, Need::Read).await?;
+        }
+        flip_all();
+        self.passes_soon(observer).await
+    }
+
+    async fn restart_brokers(&self) -> Kept {
+        for machine in self.machines.iter().filter(|it| it.role.serves()) {
+            let lives = machine.lives.get();
+            machine.stop();
+            while machine.lives.get() == lives {
+                self.pause(20, 20).await;
+            }
+            self.pause(300, 300).await;
+        }
+        self.in_sync().await
+    }
+
+    /// The status is asked first: the client's attempts must not be what reveals the fault.
+    async fn status_is_true(
+        &self,
+        probe: &mut Producing,
+        observer: &ClusterClient,
+        need: Need,
+    ) -> Kept {
+        let passes = self.status(observer).await?.is_some_and(|found| !fails_check(&found));
+        let is_harmed = self.is_harmed(probe, need).await?;
+        self.event("status", format_args!("passes: {passes}; {need:?} is harmed: {is_harmed}"));
+        self.harms.update(|count| count + u64::from(is_harmed));
+        match passes && is_harmed {
+            true => broken(Invariant::StatusIsTrue, format!("it passes, and {need:?} fails")),
+            false => Ok(()),
+        }
+    }
+
+    /// A status that always failed would never be wrong.
+    async fn passes_soon(&self, observer: &ClusterClient) -> Kept {
+        let until = self.sim.now().after(super::world::HEALTHY_MAX);
+        loop {
+            match self.status(observer).await? {
+                Some(found) if !fails_check(&found) => return Ok(()),
+                found if self.sim.now() > until => {
+                    return broken(
+                        Invariant::StatusIsTrue,
+                        format!("it fails without a fault: {found:?}"),
+                    );
+                }
+                _ => self.pause(300, 300).await,
+            }
+        }
+    }
+
+    async fn is_harmed(&self, probe: &mut Producing, need: Need) -> Kept<bool> {
+        for attempt in 0..ATTEMPTS {
+            let tried = async {
+                probe.member.refresh().await?;
+                match need {
+                    Need::Write => {
+                        let leader = probe.member.leader(PLACE).map_or(-1, |it| it.1);
+                        probe.once_at(leader, PLACE, -1).await
+                    }
+                    Need::Read => read_whole(&probe.member, PLACE).await.map(drop),
+                    Need::CreateTopic => {
+                        let admin =
+                            self.member_on(&self.sim.node(), OBSERVER + 1 + attempt, "admin");
+                        create_once(&admin, &format!("extra-harmed-{attempt}"), 1, &[])
+                            .await
+                            .map(drop)
+                    }
+                }
+            };
+            match tried.await {
+                Ok(()) => return Ok(false),
+                Err(Stop::Broken(how)) => return Err(how),
+                Err(Stop::Gone(_)) => self.pause(50, 50).await,
+            }
+        }
+        Ok(true)
+    }
+
+    /// The findings as any one broker leads to them; `None` if the command would fail.
+    async fn status(&self, observer: &ClusterClient) -> Kept<Option<Vec<Finding>>> {
+        match self.gather(observer).await {
+            Ok(found) => Ok(Some(found)),
+            Err(Stop::Gone(_)) => Ok(None),
+            Err(Stop::Broken(how)) => Err(how),
+        }
+    }
+
+    async fn gather(&self, observer: &ClusterClient) -> Come<Vec<Finding>> {
+        let line = observer.any().await?;
+        let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
+        let brokers = Cluster::read_brokers(&line.call(&request, 2).await?.read()?);
+        let request = MetadataRequest { topics: None, ..Default::default() };
+        let answer = line.call(&request, 12).await?;
+        let response: MetadataResponse<'_> = answer.read()?;
+        let topics = response.topics.iter().filter_map(|it| Topic::read(&it).1.ok()).collect();
+        let (mut dirs, mut healing) = (Each::new(), Each::new());
+        for broker in brokers.iter().filter(|it| !it.fenced) {
+            let machine = self.machines.iter().find(|it| it.id == broker.id).expect("it is ours");
+            let asks_controllers = healing.values().all(Result::is_err);
+            let (its_dirs, its_healing) = match examine(observer, machine, asks_controllers).await {
+                Ok(told) => told,
+                Err(Stop::Gone(why)) => {
+                    (Err(Error::Unreached(why.clone())), Err(Error::Unreached(why)))
+                }
+                Err(stop) => return Err(stop),
+            };
+            dirs.insert(broker.id, its_dirs);
+            healing.insert(broker.id, its_healing);
+        }
+        let partitions = [RequestPartition { partition_index: 0 }];
+        let asked =
+            [RequestTopic { topic_name: "__cluster_metadata", partitions: (&partitions).into() }];
+        let request = DescribeQuorumRequest { topics: (&asked).into() };
+        let quorum = Quorum::read(&line.call_within(2 * PATIENCE, &request, 2).await?.read()?).ok();
+        let cluster = Cluster { brokers, ..Cluster::default() };
+        let redundancy = [("controller.quorum.voters".to_owned(), 3)].into();
+        let snapshot =
+            Snapshot { cluster, quorum, topics, dirs, redundancy, ..Snapshot::default() };
+        Ok(health_with(&snapshot, &healing))
+    }
+}
+
+async fn examine(
+    observer: &ClusterClient,
+    machine: &Machine,
+    asks_controllers: bool,
+) -> Come<(Result<Vec<LogDir>, Error>, Result<Healing, Error>)> {
+    let client = Client { broker: machine.address(CLIENT_PORT), ..observer.client.clone() };
+    let line = client.try_connect().await?;
+    let answer = line.call_within(PATIENCE, &DescribeLogDirsRequest { topics: None }, 4).await?;
+    let response: DescribeLogDirsResponse<'_> = answer.read()?;
+    let dirs = response.results.iter().map(LogDir::read).collect();
+    let mut request = DescribeHealthRequest::default();
+    request.asks_controllers = asks_controllers;
+    let answer = line.call_within(PATIENCE, &request, 0).await?;
+    Ok((Ok(dirs), Healing::read(&answer.read()?, client.env.own_wall().0)))
+}
