@@ -17,8 +17,8 @@
 //!
 //! Nodes die behind proxies, and a copy of the cluster runs beside it (`sim_cluster/surroundings.rs`).
 //!
-//! Firewalls refuse, proxies close and names are slow (`sim_cluster/barriers.rs`), and the status has to tell of faults that
-//! stay (`sim_cluster/status.rs`).
+//! Firewalls refuse, proxies close and names are slow (`sim_cluster/barriers.rs`). The tests of `operate` add faults
+//! that the status has to tell of.
 //!
 //! Thirty brokers lose a rack (`sim_cluster/racks.rs`).
 //!
@@ -28,147 +28,19 @@
 //! `SIM_GROUPS`, `SIM_COPIES` and `SIM_IDENTITIES` add their part to every seed of a cluster, and
 //! `SIM_SHOW=LEVEL` prints the events and the nodes' logs.
 
-#[path = "sim_cluster/barriers.rs"]
-mod barriers;
-#[path = "sim_cluster/batches.rs"]
-mod batches;
-#[path = "sim_cluster/bucket.rs"]
-mod bucket;
-#[path = "sim_cluster/classic.rs"]
-mod classic;
-#[path = "sim_cluster/client.rs"]
-mod client;
-#[path = "sim_cluster/consumer.rs"]
-mod consumer;
-#[path = "sim_cluster/copier.rs"]
-mod copier;
-#[path = "sim_cluster/copies.rs"]
-mod copies;
-#[path = "sim_cluster/deleter.rs"]
-mod deleter;
-#[path = "sim_cluster/disk.rs"]
-mod disk;
-#[path = "sim_cluster/faults.rs"]
-mod faults;
-#[path = "sim_cluster/group_member.rs"]
-mod group_member;
-#[path = "sim_cluster/groups.rs"]
-mod groups;
-#[path = "sim_cluster/identities.rs"]
-pub mod identities;
-#[path = "sim_cluster/intruder.rs"]
-mod intruder;
 #[path = "sim_cluster/isolation.rs"]
 mod isolation;
-#[path = "sim_cluster/keeper.rs"]
-mod keeper;
-#[path = "sim_cluster/lasting.rs"]
-mod lasting;
-#[path = "sim_cluster/ledger.rs"]
-mod ledger;
-#[path = "sim_cluster/line.rs"]
-mod line;
-#[path = "sim_cluster/link.rs"]
-mod link;
-#[path = "sim_cluster/lost_files.rs"]
-pub mod lost_files;
-#[path = "sim_cluster/machine.rs"]
-pub mod machine;
-#[path = "sim_cluster/modern.rs"]
-mod modern;
-#[path = "sim_cluster/operator.rs"]
-mod operator;
-#[path = "sim_cluster/oracle.rs"]
-mod oracle;
-#[path = "sim_cluster/producer.rs"]
-mod producer;
-#[path = "sim_cluster/racks.rs"]
-mod racks;
-#[path = "sim_cluster/replacements.rs"]
-mod replacements;
-#[path = "sim_cluster/rot.rs"]
-mod rot;
-#[path = "sim_cluster/routes.rs"]
-mod routes;
+#[path = "sim_cluster/parts.rs"]
+mod parts;
 #[path = "sim_cluster/scenarios.rs"]
 mod scenarios;
-#[path = "sim_cluster/share_worker.rs"]
-mod share_worker;
-#[path = "sim_cluster/single.rs"]
-mod single;
-#[path = "sim_cluster/status.rs"]
-mod status;
-#[path = "sim_cluster/stored.rs"]
-mod stored;
-#[path = "sim_cluster/surroundings.rs"]
-mod surroundings;
-#[path = "sim_cluster/tiers.rs"]
-mod tiers;
-#[path = "sim_cluster/watcher.rs"]
-mod watcher;
-#[path = "sim_cluster/world.rs"]
-mod world;
 
 use std::fmt::Debug;
 
 use engine::env::sim::seeds;
+pub use parts::*;
 use surroundings::Surroundings;
-use world::{Summary, World, run, run_world};
-
-/// A mutant of any layer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mutant {
-    Log(engine::log::Mutant),
-    Replication(replication::mutant::Mutant),
-    Controller(coordinator::controller::Mutant),
-    Quorum(coordinator::quorum::Mutant),
-    Groups(coordinator::group::Mutant),
-    Consumers(coordinator::group::consumer::Mutant),
-    Runtime(coordinator::runtime::Mutant),
-    Transactions(coordinator::transaction::Mutant),
-    Authorizer(intruder::Mutant),
-}
-
-/// The parts of a run that its seed does not decide.
-#[derive(Clone, Copy, Default, Debug)]
-pub struct Setup {
-    /// A cluster of one.
-    is_single: bool,
-    /// These three are there even if the seed does not draw them.
-    groups: bool,
-    copies: bool,
-    identities: bool,
-    /// A client deletes records. No seed draws that.
-    deletions: bool,
-    /// A link copies from a second cluster, and a group moves over it. No seed draws that.
-    link: bool,
-    /// Share groups read the topics. No seed draws that.
-    shares: bool,
-    /// The topics are tiered. No seed draws that.
-    tiers: bool,
-    /// So many controllers are replaced by empty nodes. No seed draws that.
-    replacements: usize,
-    /// Brokers have different numbers of shards, and another number after each start. No seed draws that.
-    uneven: bool,
-    /// Partitions move between shards all the time. No seed draws that.
-    shards_move: bool,
-    /// Disks have setbacks instead of failures. No seed draws that.
-    setbacks: bool,
-    /// A broker loses files of its partitions before the other faults begin. No seed draws that.
-    lost_files: bool,
-    /// Faults that last until the cluster has healed itself come first, and others only on some seeds. No seed draws that.
-    lasting: bool,
-    /// Thirty brokers stand in three racks, and one rack is lost before any other fault. No seed draws that.
-    racks: bool,
-    /// A story of proxies or copies comes before the other faults. No seed draws that.
-    surroundings: Option<Surroundings>,
-    /// A classic member never uses the id that it was given. Faults alone seldom cause that.
-    loses_id: bool,
-    /// More settings for every node of a cluster.
-    settings: &'static [(&'static str, &'static str)],
-    mutant: Option<Mutant>,
-    is_shown: bool,
-}
+use world::{World, run, run_world};
 
 fn single() -> Setup {
     Setup { is_single: true, ..Setup::default() }
@@ -176,34 +48,6 @@ fn single() -> Setup {
 
 fn with_groups() -> Setup {
     Setup { groups: true, ..Setup::default() }
-}
-
-/// Runs the first `count` seeds and those that `once_failed`, or the seeds that the environment names.
-fn run_seeds(setup: Setup, count: u64, once_failed: &[u64]) -> Vec<Summary> {
-    run_each(|_| setup, count, once_failed)
-}
-
-/// The same with a setup that each seed chooses.
-fn run_each(setup: impl Fn(u64) -> Setup + Sync, count: u64, once_failed: &[u64]) -> Vec<Summary> {
-    let mut is_shown = false;
-    if let Ok(level) = std::env::var("SIM_SHOW") {
-        let level = level.parse().unwrap_or(tracing::Level::INFO);
-        let _ = tracing_subscriber::fmt().without_time().with_max_level(level).try_init();
-        is_shown = true;
-    }
-    let once_failed = once_failed.iter().copied().filter(|_| seeds::are_default());
-    seeds::all(once_failed.chain(seeds::chosen(count)), |seed| {
-        run(seed, Setup { is_shown, ..setup(seed) })
-    })
-}
-
-/// A test in which nothing happens would keep every promise: the runs that have a figure must exceed
-/// `min` on average.
-fn assert_mean(runs: &[Summary], what: &str, min: f64, of: fn(&Summary) -> Option<u64>) {
-    let figures: Vec<u64> = runs.iter().filter_map(of).collect();
-    let (sum, count) = (figures.iter().sum::<u64>(), figures.len());
-    println!("{sum} {what} on {count} seeds");
-    assert!(!seeds::are_default() || sum as f64 > min * count as f64, "too few {what}");
 }
 
 #[test]
@@ -424,33 +268,26 @@ fn with_networks() -> Setup {
     Setup { surroundings: Some(Surroundings::Networks), ..Setup::default() }
 }
 
-fn with_lasting_harm() -> Setup {
-    let settings = &[("log.dir.stall.timeout.ms", "600")];
-    Setup { surroundings: Some(Surroundings::LastingHarm), settings, ..Setup::default() }
-}
-
 #[test]
-fn networks_act_like_silence_and_the_status_is_true() {
-    let setup =
-        |seed: u64| if seed.is_multiple_of(2) { with_networks() } else { with_lasting_harm() };
-    let runs = run_each(setup, 20, &[]);
+fn firewalls_proxies_and_slow_names_act_like_silence() {
+    let runs = run_seeds(with_networks(), 10, &[]);
     assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
-    assert_mean(&runs, "faults that harmed a client", 0.35, |run| Some(run.harms));
 }
 
 #[test]
-fn network_and_status_mutants_are_caught() {
+fn network_mutants_are_caught() {
     use coordinator::controller::HealingMutant::*;
-    fn catch_by<M: Copy + Debug + 'static>(mutant: M, setup: Setup, invariant: &str) {
-        let how = seeds::catch(mutant, |seed, it| engine::mutants::with(it, || run(seed, setup)));
+    let run = |seed, mutant| engine::mutants::with(mutant, || run(seed, with_networks()));
+    for (mutant, invariant) in [
+        (NamesNotKept, "WritesResume"),
+        (ResetIsDeath, "BarriersActLikeSilence"),
+        (NeverInDoubt, "BarriersActLikeSilence"),
+        (RefusalIsDeath, "CutOffLeaderResigns"),
+        (ResignedLeaderHolds, "CutOffLeaderResigns"),
+    ] {
+        let how = seeds::catch(mutant, run);
         assert!(how.starts_with(invariant), "{how}");
     }
-    catch_by(NamesNotKept, with_networks(), "EverythingIsAcknowledged");
-    catch_by(ResetIsDeath, with_networks(), "BarriersActLikeSilence");
-    catch_by(NeverInDoubt, with_networks(), "BarriersActLikeSilence");
-    catch_by(RefusalIsDeath, with_networks(), "CutOffLeaderResigns");
-    catch_by(ResignedLeaderHolds, with_networks(), "CutOffLeaderResigns");
-    catch_by(engine::store::StoreMutant::DamageNotMarked, with_lasting_harm(), "StatusIsTrue");
 }
 
 #[test]

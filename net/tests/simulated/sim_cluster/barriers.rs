@@ -88,7 +88,7 @@ impl World {
         self.heal();
         self.in_sync().await?;
         self.writes_resume(probe).await?;
-        let member = &probe.member;
+        let member = &self.member_on(&self.sim.node(), PROBE + 1, "reader");
         let read = async || {
             member.refresh().await?;
             read_whole(member, place).await

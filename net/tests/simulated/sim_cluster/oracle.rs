@@ -61,6 +61,7 @@ pub enum Invariant {
     /// In a cluster: a firewall or a proxy fences no broker and costs no record where dropped packets would not.
     BarriersActLikeSilence,
     /// The status fails for as long as a fault harms a client, and passes without one.
+    #[allow(dead_code, reason = "the tests of `operate` check it")]
     StatusIsTrue,
     /// In a cluster: a stall of all disks changes no leader.
     SharedStallMovesNothing,

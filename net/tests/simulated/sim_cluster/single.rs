@@ -60,7 +60,7 @@ impl Limits {
     }
 
     pub fn apply(&self, options: &mut Options) {
-        let random = crate::frames::seeded(self.seed);
+        let random = Random::new(self.seed, engine::env::sim::Stream::Workload, 0);
         if random.chance(1, 2) {
             let dirs = [&*options.data, Path::new("/second")].map(|dir| LogDir::new(dir, false));
             options.dirs = Arc::new(LogDirs::new(dirs.into()));

@@ -27,8 +27,6 @@ pub enum Surroundings {
     Copy,
     /// See [`super::barriers`].
     Networks,
-    /// See [`super::status`].
-    LastingHarm,
 }
 
 impl World {
@@ -37,7 +35,6 @@ impl World {
         match surroundings {
             Surroundings::Proxies => self.rot_behind_proxies().await?,
             Surroundings::Networks => Box::pin(self.meet_networks()).await?,
-            Surroundings::LastingHarm => Box::pin(self.meet_lasting_harm()).await?,
             Surroundings::Copy => {
                 match self.machines.iter().find(|it| it.role == Role::Coordinator) {
                     Some(original) if self.random.chance(1, 3) => self.start_twin(original).await?,

@@ -23,7 +23,6 @@ use net::wire::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic,
 };
 
-use super::Setup;
 use super::bucket::State;
 use super::client::ClusterClient;
 use super::consumer::{consume, read_whole};
@@ -45,6 +44,7 @@ use super::single::Limits;
 use super::surroundings::Surroundings;
 use super::tiers::{TierNumbers, Tiers};
 use super::watcher::{Registry, is_whole, watch};
+use super::{Setup, Story};
 
 /// A topic of the run.
 pub struct Topic {
@@ -106,8 +106,6 @@ pub struct Summary {
     pub tiered: Option<(u64, u64)>,
     /// Moves of partitions between shards, and attempts that were given up.
     pub shard_moves: [u64; 2],
-    /// Faults that harmed a client while the status was examined.
-    pub harms: u64,
 }
 
 /// The summary of a run's groups.
@@ -142,8 +140,6 @@ pub struct World {
     /// The client that deletes records of the operator's topic, and how often that was acknowledged.
     pub deleter: Option<Operator>,
     pub deletions: Cell<u64>,
-    /// See [`Summary::harms`].
-    pub harms: Cell<u64>,
     /// How many controllers are to be replaced.
     replacements: usize,
     /// The client without ACLs. There is one exactly if the listeners authenticate.
@@ -154,6 +150,7 @@ pub struct World {
     has_lasting_faults: bool,
     loses_rack: bool,
     surroundings: Option<Surroundings>,
+    story: Option<Story>,
     pub has_setbacks: bool,
     pub sim: Sim,
 }
@@ -186,7 +183,6 @@ pub fn run_world(world: World, setup: Setup) -> Result<Summary, String> {
         groups: world.groups.as_ref().map(Groups::summary),
         copied: world.copies.as_ref().map(|copies| copies.copied.get()),
         deletions: world.deletions.get(),
-        harms: world.harms.get(),
         shard_moves: [0, 1].map(|at| world.machines.iter().map(|it| it.shard_moves()[at]).sum()),
         moves: world.link.as_ref().map(|link| link.moves.value()),
         accepted: world.shares.as_ref().map(Shares::accepted),
@@ -202,8 +198,8 @@ impl World {
         // From a source of their own: what else happens on a seed does not depend on them.
         let of_groups = sim.workload(GROUP_STREAM);
         // Lasting faults and tiers take long, so the costly workloads are rarer beside them.
-        let rarer =
-            if setup.lasting || setup.tiers || setup.surroundings.is_some() { 5 } else { 1 };
+        let has_story = setup.surroundings.is_some() || setup.story.is_some();
+        let rarer = if setup.lasting || setup.tiers || has_story { 5 } else { 1 };
         let has =
             |random: &Random, one_in: u64| !setup.is_single && random.chance(1, one_in * rarer);
         let groups = (has(&of_groups, 2) || setup.groups).then(|| GroupNumbers::draw(&of_groups));
@@ -286,7 +282,6 @@ impl World {
             operator: None,
             deleter: None,
             deletions: Cell::new(0),
-            harms: Cell::new(0),
             replacements: setup.replacements,
             intruder: is_secure.then(|| Intruder::new(sim.node())),
             faults: RefCell::default(),
@@ -294,6 +289,7 @@ impl World {
             has_lasting_faults: setup.lasting,
             loses_rack: setup.racks,
             surroundings: setup.surroundings,
+            story: setup.story,
             has_setbacks: setup.setbacks,
             sim,
         };
@@ -426,6 +422,12 @@ impl World {
         }
         if let Some(surroundings) = self.surroundings {
             Box::pin(self.meet(surroundings)).await?;
+            has_faults = self.random.chance(1, 3);
+        }
+        if let Some(story) = self.story {
+            self.in_sync().await?;
+            story(self).await?;
+            self.in_sync().await?;
             has_faults = self.random.chance(1, 3);
         }
         if self.has_lasting_faults {

@@ -1,10 +1,13 @@
 //! Faults that the cluster cannot heal. For as long as one of them harms a client, `ringbolt cluster status --check` must
 //! fail, also after restarts. The status is that of the command, from the answers of the simulated brokers.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use engine::env::Env;
+use engine::env::sim::{End, seeds};
 use engine::ids::{PartitionIndex, TopicPartition};
+use engine::store::StoreMutant;
 use net::env::sim::Barrier;
 use net::wire::describe_cluster::DescribeClusterRequest;
 use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
@@ -16,15 +19,16 @@ use operate::admin::{
     health_with,
 };
 
-use super::client::ClusterClient;
-use super::consumer::read_whole;
-use super::identities::NODE;
-use super::line::{Client, Come, Stop};
-use super::machine::{CLIENT_PORT, Machine, Role};
-use super::oracle::{Invariant, Kept, Place, broken};
-use super::producer::Producing;
-use super::rot::stored;
-use super::world::{TOPICS, World, create_once};
+use crate::sim_cluster::client::ClusterClient;
+use crate::sim_cluster::consumer::read_whole;
+use crate::sim_cluster::identities::NODE;
+use crate::sim_cluster::line::{Client, Come, Stop};
+use crate::sim_cluster::machine::{CLIENT_PORT, Machine, Role};
+use crate::sim_cluster::oracle::{Invariant, Kept, Place, broken};
+use crate::sim_cluster::producer::Producing;
+use crate::sim_cluster::rot::stored;
+use crate::sim_cluster::world::{TOPICS, World, create_once, run};
+use crate::sim_cluster::{Setup, Story, run_seeds};
 
 /// The numbers and the random streams of the client that is harmed, and of the one that asks for the status.
 const PROBE: u32 = 6_200;
@@ -35,7 +39,7 @@ const ATTEMPTS: u32 = 3;
 /// The longest wait for one answer about the status.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What a client tries.
+/// The request that a fault makes fail.
 #[derive(Clone, Copy, Debug)]
 enum Need {
     Write,
@@ -43,8 +47,43 @@ enum Need {
     CreateTopic,
 }
 
+fn with_story(story: Story) -> Setup {
+    // Neither retention nor a missing index makes a broker read old batches by itself.
+    let settings = &[
+        ("log.dir.stall.timeout.ms", "600"),
+        ("log.retention.ms", "-1"),
+        ("log.index.interval.bytes", "256"),
+    ];
+    Setup { story: Some(story), settings, ..Setup::default() }
+}
+
+#[test]
+fn the_status_fails_while_a_client_is_harmed() {
+    static HARMS: AtomicU64 = AtomicU64::new(0);
+    let setup = with_story(|world| {
+        Box::pin(async {
+            let was_harmed = world.meet_lasting_harm().await?;
+            HARMS.fetch_add(was_harmed.into(), Ordering::Relaxed);
+            Ok(())
+        })
+    });
+    let runs = run_seeds(setup, 10, &[11]).len() as u64;
+    let harms = HARMS.load(Ordering::Relaxed);
+    println!("{harms} faults harmed a client on {runs} seeds");
+    assert!(!seeds::are_default() || 2 * harms > runs, "too few faults harm a client");
+}
+
+#[test]
+fn mutants_are_caught() {
+    let setup = with_story(|world| Box::pin(async { world.meet_lasting_harm().await.map(drop) }));
+    let run = |seed, mutant| engine::mutants::with(mutant, || run(seed, setup));
+    let how = seeds::catch(StoreMutant::DamageNotMarked, run);
+    assert!(how.starts_with("StatusIsTrue"), "{how}");
+}
+
 impl World {
-    pub async fn meet_lasting_harm(&self) -> Kept {
+    /// Returns whether the fault has harmed a client.
+    async fn meet_lasting_harm(&self) -> Kept<bool> {
         let member = self.member_on(&self.sim.node(), PROBE, "plain-probe");
         let probe = &mut Producing::new(member, PROBE);
         let observer = &self.member_on(&self.sim.node(), OBSERVER, &format!("{NODE}-status"));
@@ -79,13 +118,17 @@ impl World {
         // Until then timeouts have not told the fault from a delay.
         let numbers = &self.machines[0].numbers;
         self.sim.sleep(2 * numbers.session.max(numbers.lag_max) + Duration::from_secs(6)).await;
-        self.status_is_true(probe, observer, need).await?;
+        let was_harmed = self.status_is_true(probe, observer, need).await?;
         self.heal();
-        self.passes_soon(observer).await
+        self.passes_soon(observer).await.map(|()| was_harmed)
     }
 
     /// No replica has an intact copy of the first batch. The brokers restart before the status is asked.
-    async fn rot_all_replicas(&self, probe: &mut Producing, observer: &ClusterClient) -> Kept {
+    async fn rot_all_replicas(
+        &self,
+        probe: &mut Producing,
+        observer: &ClusterClient,
+    ) -> Kept<bool> {
         let topic = self.image().topic(TOPICS[PLACE.topic].name).expect("it was created").id;
         let id = TopicPartition { topic, partition: PartitionIndex(PLACE.partition) };
         let flip_all = || {
@@ -94,51 +137,56 @@ impl World {
                 assert!(machine.node.disk().rot(&first.path, 8 * first.bytes.end - 1));
             }
         };
-        self.restart_brokers().await?;
+        // A clean stop brings the batch to its segment.
+        self.reboot_brokers().await?;
         self.event("world", format_args!("the first batch of {id} rots on all replicas"));
         flip_all();
-        self.restart_brokers().await?;
-        // A read finds it, unless the page cache still has the right bytes.
-        if self.is_harmed(probe, Need::Read).await? {
-            self.restart_brokers().await?;
-            self.status_is_true(probe, observer, Need::Read).await?;
-        }
+        self.reboot_brokers().await?;
+        // A read finds it.
+        self.is_harmed(probe, Need::Read).await?;
+        // All at once: a broker that still knew would show it to the others by asking them for a copy.
+        self.event("world", format_args!("the power goes for all brokers"));
+        self.machines.iter().filter(|it| it.role.serves()).for_each(|it| it.end(End::PowerCut));
+        self.begin();
+        self.in_sync().await?;
+        let was_harmed = self.status_is_true(probe, observer, Need::Read).await?;
         flip_all();
-        self.passes_soon(observer).await
+        self.passes_soon(observer).await.map(|()| was_harmed)
     }
 
-    async fn restart_brokers(&self) -> Kept {
+    async fn reboot_brokers(&self) -> Kept {
         for machine in self.machines.iter().filter(|it| it.role.serves()) {
-            let lives = machine.lives.get();
-            machine.stop();
-            while machine.lives.get() == lives {
+            machine.stop_and_stay_down();
+            while !machine.has_ended() {
                 self.pause(20, 20).await;
             }
-            self.pause(300, 300).await;
+            // The page cache would still have the right bytes.
+            machine.end(End::PowerCut);
+            self.begin_one(machine);
+            self.in_sync().await?;
         }
-        self.in_sync().await
+        Ok(())
     }
 
-    /// The status is asked first: the client's attempts must not be what reveals the fault.
+    /// The status is asked first: the client's attempts must not be what reveals the fault. Returns whether it is harmed.
     async fn status_is_true(
         &self,
         probe: &mut Producing,
         observer: &ClusterClient,
         need: Need,
-    ) -> Kept {
+    ) -> Kept<bool> {
         let passes = self.status(observer).await?.is_some_and(|found| !fails_check(&found));
         let is_harmed = self.is_harmed(probe, need).await?;
         self.event("status", format_args!("passes: {passes}; {need:?} is harmed: {is_harmed}"));
-        self.harms.update(|count| count + u64::from(is_harmed));
         match passes && is_harmed {
             true => broken(Invariant::StatusIsTrue, format!("it passes, and {need:?} fails")),
-            false => Ok(()),
+            false => Ok(is_harmed),
         }
     }
 
     /// A status that always failed would never be wrong.
     async fn passes_soon(&self, observer: &ClusterClient) -> Kept {
-        let until = self.sim.now().after(super::world::HEALTHY_MAX);
+        let until = self.sim.now().after(crate::sim_cluster::world::HEALTHY_MAX);
         loop {
             match self.status(observer).await? {
                 Some(found) if !fails_check(&found) => return Ok(()),
@@ -155,6 +203,7 @@ impl World {
 
     async fn is_harmed(&self, probe: &mut Producing, need: Need) -> Kept<bool> {
         for attempt in 0..ATTEMPTS {
+            probe.member.lose_all();
             let tried = async {
                 probe.member.refresh().await?;
                 match need {
@@ -162,7 +211,12 @@ impl World {
                         let leader = probe.member.leader(PLACE).map_or(-1, |it| it.1);
                         probe.once_at(leader, PLACE, -1).await
                     }
-                    Need::Read => read_whole(&probe.member, PLACE).await.map(drop),
+                    Need::Read => {
+                        let reader =
+                            self.member_on(&self.sim.node(), OBSERVER + 1 + attempt, "reader");
+                        reader.refresh().await?;
+                        read_whole(&reader, PLACE).await.map(drop)
+                    }
                     Need::CreateTopic => {
                         let admin =
                             self.member_on(&self.sim.node(), OBSERVER + 1 + attempt, "admin");
