@@ -256,9 +256,9 @@ entries! {
         StreamsGroupHeartbeatRequest<'_>, StreamsGroupDescribeRequest<'_>,
         DescribeShareGroupOffsetsRequest<'_>, AlterShareGroupOffsetsRequest<'_>,
         DeleteShareGroupOffsetsRequest<'_>, QuorumRequest<'_>, ControlRequest<'_>,
-        MetadataFetchRequest, QuorumChangeRequest<'_>, LifelineRequest,
+        MetadataFetchRequest, QuorumChangeRequest<'_>,
         ShareStoreRequest<'_>, ShareInspectRequest<'_>, DeadLettersRequest<'_>, ReadReplicaRequest,
-        DescribeLinksRequest, AlterLinkRequest<'_>, DescribeHealthRequest, StartScrubRequest,
+        LifelineRequest, DescribeLinksRequest, AlterLinkRequest<'_>, DescribeHealthRequest, StartScrubRequest,
         ListStoredTopicsRequest<'_>, RestoreTopicRequest<'_>,
 }
 
@@ -292,9 +292,9 @@ entries! {
         StreamsGroupHeartbeatResponse<'_>, StreamsGroupDescribeResponse<'_>,
         DescribeShareGroupOffsetsResponse<'_>, AlterShareGroupOffsetsResponse<'_>,
         DeleteShareGroupOffsetsResponse<'_>, QuorumResponse<'_>,
-        ControlResponse<'_>, MetadataFetchResponse<'_>, QuorumChangeResponse<'_>, LifelineResponse,
+        ControlResponse<'_>, MetadataFetchResponse<'_>, QuorumChangeResponse<'_>,
         ShareStoreResponse<'_>, ShareInspectResponse<'_>, DeadLettersResponse, ReadReplicaResponse<'_>,
-        DescribeLinksResponse<'_>, AlterLinkResponse<'_>, DescribeHealthResponse<'_>,
+        LifelineResponse, DescribeLinksResponse<'_>, AlterLinkResponse<'_>, DescribeHealthResponse<'_>,
         StartScrubResponse, ListStoredTopicsResponse<'_>, RestoreTopicResponse<'_>,
 }
 
