@@ -119,15 +119,16 @@ pub trait File: 'static {
     /// Reads `len` bytes at `pos`; shorter only at the end of the file. Cached bytes are ready at
     /// the first poll.
     fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>>;
-    /// The same for old records, which may wait for the device's writes. Calls `on_miss` before and after it goes to the device.
+    /// The same for old records, which may wait for the device's writes. Calls `on_miss` before and after it goes to the
+    /// device, with the position up to which the page cache had the bytes.
     #[doc(hidden)]
     fn read_behind_writes(
         &self,
         pos: u64,
         len: usize,
-        on_miss: impl Fn(),
+        on_miss: impl Fn(u64),
     ) -> impl Future<Output = io::Result<Slice>> {
-        noting_miss(self.read_at(pos, len), on_miss)
+        noting_miss(self.read_at(pos, len), move || on_miss(pos))
     }
     /// Begins such a read now, if it would bypass the page cache and memory is at hand.
     #[doc(hidden)]

@@ -216,7 +216,8 @@ impl<E: Env> Segment<E> {
         if let Some(read) = self.ahead.take(&range).await {
             return Ok(read);
         }
-        let on_miss = || self.checked.forget_pages(range.clone());
+        // A reader of a backlog begins in the last page of its checked run, which the cache has.
+        let on_miss = |cached_end| self.checked.forget_pages(cached_end..range.end);
         file.read_behind_writes(range.start, (range.end - range.start) as usize, on_miss).await
     }
 

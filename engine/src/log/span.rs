@@ -47,7 +47,7 @@ impl<E: Env> Log<E> {
         let cached = async |pos, len| {
             let read = poll_once(file.read_at(pos, len)).await.and_then(Result::ok);
             if read.is_none() {
-                segment.checked.forget();
+                segment.checked.forget_pages(pos..pos + len as u64);
             }
             read
         };
@@ -75,7 +75,7 @@ impl<E: Env> Log<E> {
         let piece = file.cached(start..end, &segment.gone);
         if piece.is_none() {
             // The device will give these pages back, and may have changed them.
-            segment.checked.forget();
+            segment.checked.forget_pages(start..end);
         }
         log.on_missed(piece.as_ref()?.size() as u64);
         Some(Span { piece: piece?, next })

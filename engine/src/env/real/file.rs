@@ -188,6 +188,25 @@ impl RealFile {
         self.waiting.set((if to == range.start { from } else { range.start }, range.end));
     }
 
+    async fn read_buffered(
+        &self,
+        pos: u64,
+        len: usize,
+        on_miss: impl Fn(u64),
+    ) -> io::Result<Slice> {
+        let mut bytes = Vec::with_capacity(len);
+        syscalls::read_cached(&self.file, &mut bytes, len, pos).map_err(counted)?;
+        if bytes.len() < len {
+            let cached_end = pos + bytes.len() as u64;
+            on_miss(cached_end);
+            // Boxed: every read would carry its memory otherwise.
+            let read = Box::pin(self.read_cold(bytes, pos, len)).await;
+            on_miss(cached_end);
+            bytes = read.map_err(counted)?;
+        }
+        Ok(bytes.into())
+    }
+
     /// Fills `bytes` up to `len`, or to the end of the file, from the device.
     async fn read_cold(&self, mut bytes: Vec<u8>, pos: u64, len: usize) -> io::Result<Vec<u8>> {
         let cached = bytes.len();
@@ -416,24 +435,18 @@ impl env::File for RealFile {
     }
 
     async fn read_at(&self, pos: u64, len: usize) -> io::Result<Slice> {
-        let mut bytes = Vec::with_capacity(len);
-        syscalls::read_cached(&self.file, &mut bytes, len, pos).map_err(counted)?;
-        if bytes.len() < len {
-            // Boxed: every read would carry its memory otherwise.
-            bytes = Box::pin(self.read_cold(bytes, pos, len)).await.map_err(counted)?;
-        }
-        Ok(bytes.into())
+        self.read_buffered(pos, len, |_| {}).await
     }
 
     async fn read_behind_writes(
         &self,
         pos: u64,
         len: usize,
-        on_miss: impl Fn(),
+        on_miss: impl Fn(u64),
     ) -> io::Result<Slice> {
         match len >= LONG_READ_BYTES && self.device.pacer.is_syncing() {
-            true => Box::pin(self.read_paced(pos, len, on_miss)).await,
-            false => env::noting_miss(self.read_at(pos, len), on_miss).await,
+            true => Box::pin(self.read_paced(pos, len, || on_miss(pos))).await,
+            false => self.read_buffered(pos, len, on_miss).await,
         }
     }
 
