@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::monotonic;
 use crate::time::Instant;
 
-/// A device counts as syncing for so long after a sync.
+/// A device counts as syncing for so long after a sync that has followed another within this time.
 const SYNCING_FOR: Duration = Duration::from_millis(100);
 /// The shortest and the longest piece.
 const PIECE_BYTES_MIN: u64 = 256 << 10;
@@ -30,6 +30,8 @@ pub(super) struct Pacer {
     syncs: AtomicU64,
     /// In nanoseconds of the system's monotonic clock.
     syncing_until: AtomicU64,
+    /// The end of the last sync, likewise.
+    synced_at: AtomicU64,
     /// The running median of the syncs that began without a piece in flight, in nanoseconds. Shards may overwrite each
     /// other's step here and in the next field.
     calm_nanos: AtomicU64,
@@ -117,6 +119,14 @@ impl Pacer {
         }
     }
 
+    /// A lone sync, such as the probe of an idle directory, announces no next one that reads could give way to.
+    fn on_sync_ended(&self, begun: Instant, now: Instant) {
+        let before = self.synced_at.swap(now.nanos(), Relaxed);
+        if begun.nanos() < before + SYNCING_FOR.as_nanos() as u64 {
+            self.syncing_until.store(now.after(SYNCING_FOR).nanos(), Relaxed);
+        }
+    }
+
     fn on_synced(&self, took: Duration, was_beside_read: bool) {
         let (nanos, calm) = (took.as_nanos() as u64, self.calm_nanos.load(Relaxed));
         if was_beside_read {
@@ -157,7 +167,7 @@ impl Drop for Syncing<'_> {
     fn drop(&mut self) {
         let (pacer, now) = (self.pacer, monotonic());
         pacer.on_synced(now.since(self.begun), self.is_beside_read);
-        pacer.syncing_until.store(now.after(SYNCING_FOR).nanos(), Relaxed);
+        pacer.on_sync_ended(self.begun, now);
         if pacer.syncs.fetch_sub(1, SeqCst) == 1 && pacer.is_awaited.load(SeqCst) {
             // The reader is asleep once the lock is free.
             drop(pacer.lock());
@@ -214,6 +224,17 @@ mod tests {
         assert!(!read_at(3_000));
         pacer.allow_direct_reads();
         assert_eq!([3_000, 500, 1_500].map(read_at), [true, false, true]);
+    }
+
+    #[test]
+    fn only_syncs_that_follow_each_other_make_reads_give_way() {
+        let (pacer, start) = (Pacer::default(), monotonic().after(Duration::from_secs(3_600)));
+        let is_syncing_after = |millis: u64| {
+            let begun = start.after(Duration::from_millis(millis));
+            pacer.on_sync_ended(begun, begun.after(Duration::from_millis(1)));
+            pacer.is_syncing()
+        };
+        assert_eq!([0, 1_000, 2_000, 2_050].map(is_syncing_after), [false, false, false, true]);
     }
 
     #[test]
