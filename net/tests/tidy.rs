@@ -33,11 +33,12 @@ const LINE: [&str; 9] = [
 ];
 
 /// The entries at the top of the repository, except dot-files.
-const TOP: [&str; 15] = [
+const TOP: [&str; 16] = [
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE",
     "README.md",
+    "SECURITY.md",
     "coordinator",
     "docs",
     "engine",

@@ -36,7 +36,7 @@ def play(page: str, edits: dict[str, str]) -> str:
 
 # The suites' Python has the client already.
 said = play("tutorial.md", {"python3 -m venv venv && . venv/bin/activate && pip install confluent-kafka": ""})
-assert said.count("bills order 0 of alice") == 2 and "lag 0" in said and "\n9 orders\n" in said, said
+assert said.count("bills order 0 of bakery") == 2 and "lag 0" in said and "\n9 orders\n" in said, said
 m.ok("the tutorial works")
 said = play("cli.md", {"```sh\nringbolt topic create": f"```sh\n{START}\nringbolt topic create",
                        "```sh\nringbolt log list": "```sh\nkill %%; wait\nringbolt log list"})
