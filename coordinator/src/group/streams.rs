@@ -145,6 +145,8 @@ pub(super) struct Live {
     /// Changes with the endpoints and their tasks. It begins at random, so that members notice a new coordinator.
     endpoints_epoch: i32,
     reports: BTreeMap<Rc<str>, Report>,
+    /// Why the last attempt to create its internal topics has failed.
+    creation_error: Option<String>,
 }
 
 struct Target {
@@ -158,6 +160,8 @@ struct Target {
 struct Report {
     /// It is fenced unless it has revoked its tasks by then.
     revoke_by: Option<Instant>,
+    /// When it was first told that a source topic is missing.
+    lacks_source_since: Option<Instant>,
     offsets: TaskOffsets,
     end_offsets: TaskOffsets,
 }
@@ -172,6 +176,9 @@ pub struct Request {
     pub view: View,
     /// StreamsGroupHeartbeat; `None` for StreamsGroupDescribe.
     pub heartbeat: Option<heartbeat::Heartbeat>,
+    /// Why the caller could not create the internal topics. Descriptions of the group tell of it.
+    #[doc(hidden)]
+    pub creation_error: Option<String>,
 }
 
 /// A response, of the same kind as its [`Request`].
@@ -217,6 +224,9 @@ pub enum Fault {
     GroupMaxSizeReached,
 }
 
+/// The rest of a longer reason is not kept.
+const CREATION_ERROR_BYTES_MAX: usize = 1 << 10;
+
 /// Estimated bytes of each thing beyond its strings. A task is in the target and with its member.
 const GROUP_BYTES: usize = 4 << 10;
 const MEMBER_BYTES: usize = 3 << 10;
@@ -252,7 +262,7 @@ fn record(group: &Rc<str>, change: Change) -> super::Record {
 impl Request {
     /// A heartbeat, or without one a request for the group's description.
     pub fn new(group: &str, view: View, heartbeat: Option<heartbeat::Heartbeat>) -> Request {
-        Request { group: group.into(), view, heartbeat }
+        Request { group: group.into(), view, heartbeat, creation_error: None }
     }
 
     /// The estimated bytes that it would add.
@@ -285,10 +295,14 @@ pub(super) fn decide(
     seen: Observed<'_, Groups>,
     soft: &mut Soft,
     from: Token,
-    Request { group, view, heartbeat }: Request,
+    Request { group, view, heartbeat, creation_error }: Request,
     out: &mut Outcome<Groups>,
 ) {
     soft.see(seen, view);
+    if let Some((live, mut why)) = soft.streams.get_mut(&*group).zip(creation_error) {
+        why.truncate(why.floor_char_boundary(CREATION_ERROR_BYTES_MAX));
+        live.creation_error = Some(why);
+    }
     let sent_epoch = heartbeat.as_ref().map(|it| it.epoch);
     let reply = match heartbeat {
         Some(beat) => heartbeat::decide(seen, soft, &group, beat, out)

@@ -377,6 +377,37 @@ fn the_assignor_balances_keeps_and_spreads() {
 }
 
 #[test]
+fn each_process_gets_its_share_of_each_subtopology() {
+    let mut topology = counting();
+    let changelogs = vec![internal("d", 0)];
+    topology.subtopologies.values_mut().next().unwrap().changelogs = changelogs;
+    let plan = topology.plan(&Table::new(&["t", "r", "c", "d"].map(|name| (name, 8))));
+    let shares = |members: &[(&str, Tasks)]| {
+        let all = members.iter().map(|(process, tasks)| Candidate::new(process, tasks.clone()));
+        let assigned = assign(&plan, 0, &Vec::from_iter(all));
+        let first =
+            |tasks: &Tasks| tasks.active.iter().filter(|it| &*it.subtopology == "0").count();
+        (Vec::from_iter(assigned.iter().map(|it| (first(it), it.active.len()))), assigned)
+    };
+    let new = |process| (process, Tasks::default());
+    assert_eq!(shares(&["a", "b"].map(new)).0, [(4, 8); 2]);
+    assert_eq!(shares(&["a", "a", "b", "b"].map(new)).0, [(2, 4); 4]);
+    let [one, two] = shares(&["a", "a"].map(new)).1.try_into().unwrap();
+    assert_eq!(shares(&[("a", one), ("a", two), new("b"), new("b")]).0, [(2, 4); 4]);
+}
+
+#[test]
+fn a_member_has_time_to_wait_for_its_source_topic() {
+    let mut f = Fixture::new(GroupConfig::default(), &[]);
+    f.settings.initial_delay = std::time::Duration::from_secs(3);
+    let joined = f.beat("a", 0).unwrap();
+    assert!(statuses(&joined).contains(&Status::MissingSourceTopics));
+    assert_eq!(joined.interval, f.settings.session / 3);
+    f.topics.set("t", 3);
+    assert!(f.beat("a", joined.epoch).unwrap().interval <= f.settings.heartbeat_interval);
+}
+
+#[test]
 fn a_standby_takes_over() {
     let plan = counting().plan(&Table::new(&["t", "r", "c"].map(|name| (name, 3))));
     let first =

@@ -1,6 +1,7 @@
 //! The sticky assignor: equal numbers of tasks, each as near to its state as that allows.
 //!
-//! Stateful tasks are balanced first, so that they spread evenly too. Each standby is on another process.
+//! Stateful tasks are balanced first, so that they spread evenly too. Subtopologies differ in their work, so the
+//! members take turns at the tasks of each one, and give up tasks of each alike. Each standby is on another process.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,12 +36,7 @@ pub fn assign(plan: &Plan, standbys: usize, members: &[Candidate<'_>]) -> Vec<Ta
     }
     let tasks_of = |is_stateful: bool| {
         let of_kind = plan.tasks.iter().filter(|(_, it)| it.1 == is_stateful);
-        let mut all = Vec::from_iter(
-            of_kind.flat_map(|(id, it)| (0..it.0).map(|at| Task::new(id.clone(), at))),
-        );
-        // A member that keeps only its first tasks keeps some of each subtopology.
-        all.sort_by_key(|task| task.partition);
-        all
+        Vec::from_iter(of_kind.flat_map(|(id, it)| (0..it.0).map(|at| Task::new(id.clone(), at))))
     };
     let (mut state, stateful) = (State::new(members), tasks_of(true));
     let owners = state.place_active(&stateful);
@@ -84,7 +80,23 @@ impl<'a> State<'a> {
         State { assigned: vec![Tasks::default(); members.len()], processes, places, owners, copies }
     }
 
-    /// Adds these as active tasks, so that the members differ by one at most. Returns the owner of each.
+    /// The positions of `tasks`, in the order in which their owners keep them. Each beginning of that order has about
+    /// the same part of an owner's tasks of every subtopology.
+    fn keeping_order(&self, tasks: &[Task]) -> Vec<usize> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (at, task) in tasks.iter().enumerate() {
+            groups.entry((self.owners.get(task), &task.subtopology)).or_default().push(at);
+        }
+        let mut order = Vec::from_iter(groups.values().flat_map(|group| {
+            let fraction = |rank: usize| ((2 * rank as u64 + 1) << 32) / group.len() as u64;
+            group.iter().enumerate().map(move |(rank, at)| (fraction(rank), *at))
+        }));
+        order.sort_unstable();
+        order.into_iter().map(|(_, at)| at).collect()
+    }
+
+    /// Adds these as active tasks, so that the members differ by one at most. They come one subtopology after the
+    /// other. Returns the owner of each.
     fn place_active(&mut self, tasks: &[Task]) -> Vec<usize> {
         let mut loads = Vec::from_iter(self.assigned.iter().map(|it| it.active.len()));
         let total = loads.iter().sum::<usize>() + tasks.len();
@@ -97,11 +109,13 @@ impl<'a> State<'a> {
                 (extras - usize::from(is_extra), loads[*at] + usize::from(has_room));
             has_room
         };
-        let mut chosen = Vec::from_iter(
-            tasks.iter().map(|task| self.owners.get(task).copied().filter(&mut take)),
-        );
-        for (task, choice) in tasks.iter().zip(&mut chosen).filter(|it| it.1.is_none()) {
-            *choice = self.copies.get(task).into_iter().flatten().copied().find(&mut take);
+        let (order, mut chosen) = (self.keeping_order(tasks), vec![None; tasks.len()]);
+        for &at in &order {
+            chosen[at] = self.owners.get(&tasks[at]).copied().filter(&mut take);
+        }
+        for &at in &order {
+            let mut copies = self.copies.get(&tasks[at]).into_iter().flatten().copied();
+            chosen[at] = chosen[at].or_else(|| copies.find(&mut take));
         }
         // Among equals the processes take turns.
         let entry = |at: usize, load| (load, self.places[at].1, at);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::records::Member;
-use super::topology::{Plan, Topology};
+use super::topology::{Plan, Status, Topology};
 use super::{Fault, Live, StreamsGroup, TaskOffsets, Tasks, find};
 use crate::group::{Hard, Soft};
 
@@ -97,12 +97,16 @@ pub(super) fn describe(hard: &Hard, soft: &Soft, name: &str) -> Result<Described
             end_offsets: report.map(|it| it.end_offsets.clone()).unwrap_or_default(),
         })
     });
+    let mut plan = group.topology.plan(&soft.topics);
+    if let Some((Status::MissingInternalTopics, text)) = &mut plan.obstacle {
+        text.extend(live.and_then(|it| it.creation_error.as_ref()).map(|why| format!("; {why}")));
+    }
     Ok(Described {
         state: group.state_name(live),
         epoch: group.epochs.group,
         assignment_epoch: group.assignment_epoch(live),
         topology: group.topology.clone(),
-        plan: group.topology.plan(&soft.topics),
+        plan,
         members: members.collect(),
         bytes: group.bytes(live),
     })

@@ -389,6 +389,13 @@ impl Decision<'_> {
 
         let current = self.next_current(live, &beat, &member, &before);
         let report = live.reports.get_mut(&self.id).expect("it was just made");
+        // Kafka's client gives up two intervals after it first hears of a missing source topic.
+        let lacks_source = matches!(plan.obstacle, Some((Status::MissingSourceTopics, _)));
+        report.lacks_source_since = lacks_source.then(|| report.lacks_source_since.unwrap_or(now));
+        if let Some(since) = report.lacks_source_since {
+            let grace = (settings.session / 3).saturating_sub(now.since(since));
+            reply.interval = settings.heartbeat_interval.max(grace);
+        }
         let timeout = Duration::from_millis(member.rebalance_ms.max(0) as u64);
         let is_same = (&current.revoking, &current.revoking_standby)
             == (&before.revoking, &before.revoking_standby);
@@ -429,6 +436,7 @@ impl Decision<'_> {
             )
         }));
         reply.missing = plan.missing.clone();
+        live.creation_error.take_if(|_| plan.missing.is_empty());
         if replaced.is_some() || known != Some(&member) {
             self.record(Change::Member(self.id.clone(), Some(member)));
         }
