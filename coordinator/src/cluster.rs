@@ -182,6 +182,10 @@ impl PartialEq for Cluster {
 /// The dynamic setting that marks a drained broker, with the value `*` (KIP-1066).
 pub const CORDONED: &str = "cordoned.log.dirs";
 
+/// The dynamic setting in which a drain keeps the replica orders that it changes. Only the command line reads it.
+#[doc(hidden)]
+pub const DRAINED_ORDERS: &str = "drain.replica.orders";
+
 impl Cluster {
     /// Whether new partitions avoid this broker.
     pub fn is_cordoned(&self, id: BrokerId) -> bool {

@@ -45,6 +45,7 @@ mod placement;
 mod producer_ids;
 mod random;
 mod reassignments;
+pub(crate) mod rebuild;
 mod refusal;
 mod relocation;
 mod report;

@@ -31,6 +31,8 @@ pub use crate::quorum::Opened;
 
 mod control;
 mod published;
+#[doc(hidden)]
+pub mod rebuild;
 
 /// The cluster's metadata as this node knows it. Cloning shares it; it lives on one shard.
 pub struct Metadata<E: Env>(Rc<Inner<E>>);
@@ -162,6 +164,12 @@ impl<E: Env> Metadata<E> {
         max_bytes: usize,
     ) -> Result<Since, ProposeError> {
         self.0.quorum.committed_since(offset, max_bytes).await
+    }
+
+    /// Has [`Metadata::status`] name the configured address of each controller that has one, whatever the log says.
+    #[doc(hidden)]
+    pub fn pin_addresses(&self) {
+        self.0.quorum.pin_addresses();
     }
 
     /// The quorum as this node sees it.

@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 use crate::controller::Controller;
 use crate::image::Image;
 use crate::machine::{Machine, Stored};
+use crate::quorum::rebuild::rebuilds_at;
 use crate::quorum::since::{News, Since};
 use crate::records::{DecodeError, Record, snapshot};
 
@@ -44,6 +45,10 @@ pub enum ObserveError {
     /// A snapshot cannot be decoded.
     #[error(transparent)]
     Snapshot(#[from] snapshot::SnapshotError),
+    /// It does not continue the records that the observer has applied.
+    #[doc(hidden)]
+    #[error("the quorum was rebuilt while this broker ran: start it again")]
+    Rebuilt,
 }
 
 impl Observer {
@@ -95,6 +100,10 @@ impl Observer {
         }
         if end <= self.offset {
             return Ok(false);
+        }
+        // A broker would take each replica that the lost records gave it for one that has moved away.
+        if self.offset > Offset::ZERO && rebuilds_at(end) > rebuilds_at(self.offset) {
+            return Err(ObserveError::Rebuilt);
         }
         self.cluster = cluster;
         self.offset = end;

@@ -60,6 +60,8 @@ mod mutant;
 mod network;
 pub mod outbox;
 mod peers;
+#[doc(hidden)]
+pub mod rebuild;
 mod receive;
 pub mod runtime;
 pub mod since;
@@ -395,7 +397,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         if self.0.peers.is_relocated() {
             tracing::warn!(
                 "controller.quorum.voters names other addresses than the log of the quorum: this \
-                 cluster has moved, or is a copy. Only the addresses in the settings are used"
+                 cluster has moved, or is a copy, or changes its controller listener. Only the \
+                 addresses in the settings are used"
             );
         }
         let named: BTreeSet<BrokerId> = self.0.options.voters.iter().map(|(id, _)| *id).collect();
@@ -411,6 +414,10 @@ impl<E: Env, S: Memory> Quorum<E, S> {
                 list(&voters),
             );
         }
+    }
+
+    pub(crate) fn pin_addresses(&self) {
+        self.0.peers.pin_addresses();
     }
 
     /// This node.

@@ -73,6 +73,12 @@ pub const UNSYNCED_BY_DEFAULT: &str = "ringbolt.unsynced.by.default";
 /// election waits for.
 pub const STARTED_UNCLEAN: &str = "ringbolt.started.unclean";
 
+/// Listed in the same way by each broker of a cluster, for its `inter.broker.listener.name`.
+#[doc(hidden)]
+pub fn peer_listener(name: &str) -> String {
+    format!("ringbolt.peer.listener.{name}")
+}
+
 /// Listed in the same way by a broker that has a bucket.
 pub const HAS_BUCKET: &str = "ringbolt.has.bucket";
 

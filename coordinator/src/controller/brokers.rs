@@ -9,7 +9,7 @@ use super::changes::Changes;
 use super::sweeps::{Cursor, Task};
 use super::{
     Controller, Loss, Mutant, Refusal, Registered, Registration, Soft, Why, features, liveness,
-    relocation,
+    rebuild, relocation,
 };
 use crate::cluster::features::{self as levels, METADATA_VERSION};
 use crate::cluster::{Broker, Cluster, ClusterId, DirectoryId, Incarnation};
@@ -22,12 +22,15 @@ pub(super) fn register(
     seen: Observed<'_, Controller>,
     soft: &mut Soft,
     (token, from): (Token, &Cursor),
-    registration: Registration,
+    mut registration: Registration,
     records: &mut Vec<Record>,
 ) -> Result<Option<Registered>, Refusal> {
     let cluster = seen.hard;
     let id = registration.id;
     check(seen, soft, &registration)?;
+    if let Some(known) = cluster.broker(id) {
+        rebuild::admit(known, &mut registration)?;
+    }
     let ranges = features::check_ranges(cluster, &registration)?;
     let lost = match cluster.broker(id) {
         Some(known) => loss(seen, known, &registration),

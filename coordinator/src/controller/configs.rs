@@ -16,7 +16,7 @@ use super::{
 use crate::cluster::features::{GROUP_SETTINGS, NEWER_SETTINGS, SHARE_VERSION, STREAMS_VERSION};
 use crate::cluster::usage::Measure;
 use crate::cluster::{
-    NO_GROUP, Overrides, Topic, broker_settings, change_overrides, settings_bytes,
+    DRAINED_ORDERS, NO_GROUP, Overrides, Topic, broker_settings, change_overrides, settings_bytes,
 };
 use crate::group::{NAME_BYTES_MAX, share, streams};
 use crate::machine::Observed;
@@ -508,8 +508,11 @@ fn check_length<'a>(
 ) -> Result<(), Refusal> {
     for (name, value) in given {
         let listed = if name.ends_with(".throttled.replicas") { partitions } else { 0 };
-        let most =
-            (seen.config.override_bytes_max + listed * LISTED_BYTES_MAX).min(i16::MAX as usize);
+        let most = match name == DRAINED_ORDERS {
+            true => usize::MAX,
+            false => seen.config.override_bytes_max + listed * LISTED_BYTES_MAX,
+        };
+        let most = most.min(i16::MAX as usize);
         if name.len().max(value.len()) > most {
             let message = format!("A config name or value is longer than {most} bytes.");
             return Err(Refusal::new(Why::ConfigInvalid, message));

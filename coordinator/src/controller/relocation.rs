@@ -92,25 +92,25 @@ pub(super) fn begin_session(
     if !is_elsewhere {
         return BrokerEpoch(next);
     }
-    protect_bucket(seen, records);
-    BrokerEpoch(next + EPOCH_LEAP_MIN + (seen.at.random[0] % EPOCH_LEAP_MAX).cast_signed())
-}
-
-fn protect_bucket(seen: Observed<'_, Controller>, records: &mut Vec<Record>) {
-    let cluster = seen.hard;
-    let setting = cluster.broker_overrides(None).and_then(|all| all.get(READ_ONLY));
-    let has_bucket = cluster.brokers().any(|it| it.features.contains_key(HAS_BUCKET))
-        || cluster.topics().any(|topic| is_tiered(&topic.overrides));
-    if has_bucket
-        && setting.is_none_or(|text| text != "true")
-        && features::require_of(cluster, READ_ONLY, GROUP_SETTINGS).is_ok()
-        && !is_active(TierMutant::CopyWritesBucket)
-    {
+    if let Some(record) = read_only_bucket(cluster) {
         tracing::warn!(
             "this cluster has moved, or is a copy, so its bucket is now read-only. If no other \
              copy of it will run again: ringbolt config unset --cluster {READ_ONLY}"
         );
-        let changes = vec![(READ_ONLY.into(), Some("true".into()))];
-        records.push(Record::GroupOverridesChanged { group: broker_settings(None), changes });
+        records.push(record);
     }
+    BrokerEpoch(next + EPOCH_LEAP_MIN + (seen.at.random[0] % EPOCH_LEAP_MAX).cast_signed())
+}
+
+/// The record that makes the bucket read-only, if the cluster has one that is not.
+pub(super) fn read_only_bucket(cluster: &Cluster) -> Option<Record> {
+    let setting = cluster.broker_overrides(None).and_then(|all| all.get(READ_ONLY));
+    let has_bucket = cluster.brokers().any(|it| it.features.contains_key(HAS_BUCKET))
+        || cluster.topics().any(|topic| is_tiered(&topic.overrides));
+    let is_writable = has_bucket
+        && setting.is_none_or(|text| text != "true")
+        && features::require_of(cluster, READ_ONLY, GROUP_SETTINGS).is_ok()
+        && !is_active(TierMutant::CopyWritesBucket);
+    let changes = vec![(READ_ONLY.into(), Some("true".into()))];
+    is_writable.then(|| Record::GroupOverridesChanged { group: broker_settings(None), changes })
 }

@@ -21,6 +21,8 @@ pub(super) struct Addresses {
     announced: BTreeMap<BrokerId, (Directory, String)>,
     /// Where each has last welcomed this node.
     reached: BTreeMap<BrokerId, String>,
+    /// Whether the others may name the address of another listener than this node uses.
+    pub is_pinned: bool,
     mutant: Option<Mutant>,
 }
 
@@ -32,6 +34,7 @@ impl Addresses {
             named: named.cloned().collect(),
             announced: BTreeMap::new(),
             reached: BTreeMap::new(),
+            is_pinned: false,
             mutant: options.mutant,
         }
     }
@@ -86,6 +89,9 @@ impl Addresses {
     /// The address of a member for the log and for brokers; empty if none is known.
     pub fn published(&self, members: &Membership, id: BrokerId) -> String {
         let Some(member) = members.get_node(&id) else { return String::new() };
+        if let Some(named) = self.named.get(&id).filter(|_| self.is_pinned) {
+            return named.clone();
+        }
         if !self.is_relocated(members) {
             return member.endpoint.clone();
         }

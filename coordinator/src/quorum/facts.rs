@@ -332,6 +332,11 @@ impl<E: Env> Facts<E> {
         now.peers.iter().find(|peer| peer.id == id.0).map(|peer| Directory(peer.directory))
     }
 
+    /// The id and the directory of each peer that was met.
+    pub fn peers(&self) -> Vec<(i32, [u8; 16])> {
+        self.0.now.borrow().peers.iter().map(|peer| (peer.id, peer.directory)).collect()
+    }
+
     /// A peer, as it was last met.
     pub fn peer(&self, id: BrokerId, directory: Directory) -> Option<PeerV2> {
         let now = self.0.now.borrow();

@@ -23,7 +23,7 @@ use super::memory::Memory;
 use super::network::call;
 use super::peers::Welcome;
 use super::types::{
-    Directory, Entry, FOUNDER, Membership, NUMBER_MAX, Payload, Vote, Voter, first_term, log_id,
+    Directory, Entry, FOUNDER, Membership, Payload, Vote, Voter, first_term, log_id, number_above,
 };
 use super::wire::{AskBodyV1, AskV1, Refusal, RefusalV1, ReplyBodyV1};
 use super::{Mutant, OpenError, Quorum};
@@ -203,9 +203,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         let inner = &self.0;
         // Nothing of another quorum is on its way into the log, nor will it be.
         let Some(_founding) = inner.peers.found() else { return Ok(()) };
-        let above = above.max(inner.peers.number());
-        let left = u64::from(NUMBER_MAX.saturating_sub(above) / 2).max(1);
-        let number = above.saturating_add(1 + (inner.env.random() % left) as u32);
+        let number = number_above(above.max(inner.peers.number()), inner.env.random());
         let term = first_term(number);
         let ids = voters.keys().copied().collect();
         let membership = Membership::new(vec![ids], voters)

@@ -40,6 +40,8 @@ pub enum Mutant {
     DialInheritedAddresses,
     /// A new run of a member is believed without a call to the member's address.
     BelieveTwins,
+    /// A rebuilt quorum lets the controllers that it has given up go on.
+    ForgetLostVoters,
 }
 
 impl Mutant {

@@ -181,6 +181,10 @@ impl<E: Env> Peers<E> {
         self.0.addresses.borrow().published(members, id)
     }
 
+    pub fn pin_addresses(&self) {
+        self.0.addresses.borrow_mut().is_pinned = true;
+    }
+
     /// The directory that should answer under an id, where that is known.
     pub fn expected(&self, id: BrokerId) -> Option<Directory> {
         self.0.replacements.borrow().get(&id).copied().or_else(|| self.directory(id))

@@ -104,6 +104,12 @@ pub(super) fn number_of(term: u64) -> u32 {
     (term >> COUNT_BITS) as u32
 }
 
+/// A number for a new quorum, drawn from those above `before`.
+pub(super) fn number_above(before: u32, random: u64) -> u32 {
+    let left = u64::from(NUMBER_MAX.saturating_sub(before) / 2).max(1);
+    before.saturating_add(1 + (random % left) as u32)
+}
+
 /// The term of the first entry of a quorum, before any election.
 pub(super) fn first_term(number: u32) -> u64 {
     u64::from(number) << COUNT_BITS

@@ -222,8 +222,8 @@ pub enum Refusal {
     OtherQuorum,
     /// The peer has met a later run of the sender's directory.
     #[error(
-        "the directory is a copy of an older state: another controller has met a later run of it. If \
-         that later directory still exists, start this node with it. If it is gone, and a majority \
+        "the directory is a copy of an older state: another controller has met a later run of it, or \
+         has rebuilt the quorum without it. If a later directory exists, start this node with it. Otherwise, if a majority \
          of the other voters runs, move this directory aside, start again, and let the node in with \
          `ringbolt quorum add HOST:PORT --remove ID`"
     )]

@@ -21,6 +21,19 @@ use futures_lite::future::{poll_once, zip};
 use crate::controller::alone::{registration, topic};
 use crate::kit;
 
+mod rebuild;
+
+const DIR: &str = "/data/metadata";
+
+fn options(at: usize) -> Options {
+    Options {
+        cluster: Some("three".into()),
+        voters: (0..3).map(|id| (BrokerId(id), format!("host-{id}"))).collect(),
+        snapshot_bytes: 2_000,
+        ..Options::alone(BrokerId(at as i32))
+    }
+}
+
 type Running = Rc<RefCell<Option<Metadata<SimEnv>>>>;
 
 struct Three {
@@ -44,14 +57,7 @@ impl Three {
         let (mine, all) = (self.running[at].clone(), self.running.clone());
         *mine.borrow_mut() = None;
         env.clone().spawn(Queue::Request, async move {
-            let options = Options {
-                me: BrokerId(at as i32),
-                cluster: Some("three".into()),
-                voters: (0..3).map(|id| (BrokerId(id), format!("host-{id}"))).collect(),
-                snapshot_bytes: 2_000,
-                ..Options::alone(BrokerId(at as i32))
-            };
-            let dir = Path::new("/data/metadata");
+            let (options, dir) = (options(at), Path::new(DIR));
             // This test's broker reports to the controller only once.
             let config = Config { session_timeout: None, ..Config::default() };
             let opened = Metadata::join(&env, dir, options, config).await;
