@@ -22,7 +22,7 @@ use crate::broker::log_dirs::{LogDir, LogDirs};
 use crate::broker::mesh::Ends;
 use crate::broker::shard::{Options, QuorumOptions};
 use crate::config::store::StoreConfig;
-use crate::config::{BrokerConfig, Resolved, Shown};
+use crate::config::{BrokerConfig, Resolved, Shown, listeners};
 use crate::env::lane::{LaneRx, LaneTx, lane};
 use crate::env::port::Binding;
 use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, mesh};
@@ -60,7 +60,7 @@ pub const SURVEYS_MAX: usize = 128;
 pub struct Node {
     /// Its settings. The advertised ports are those that were bound.
     pub config: BrokerConfig,
-    /// The bound address of each of `config.listeners`, and then of the controller's listener.
+    /// The bound address of each of `config.listeners`, and then of the controller's listeners.
     pub addresses: Vec<SocketAddr>,
     /// Its counters, and its image of the cluster.
     pub metrics: Arc<Metrics>,
@@ -229,7 +229,7 @@ fn serve(
     if !serves {
         nix::sys::prctl::set_thp_disable(true)?;
     }
-    let (bindings, addresses) = bind_all(config, shards)?;
+    let (bindings, addresses) = bind_all(config, &shown, shards)?;
     let (news_tx, news) = mpsc::channel();
     let observer = news_tx.clone();
     security.on_stores(move |stores| _ = observer.send(News::Stores(stores)));
@@ -346,6 +346,7 @@ type Bindings = Vec<Vec<(String, Binding)>>;
 /// Binds every listener, once for each shard; where a port was left to the system, notes which.
 fn bind_all(
     config: &mut BrokerConfig,
+    settings: &[Shown],
     shards: usize,
 ) -> Result<(Bindings, Vec<SocketAddr>), Stopped> {
     let mut bindings: Bindings = (0..shards).map(|_| Vec::new()).collect();
@@ -363,7 +364,7 @@ fn bind_all(
             bindings.push((listener.name.clone(), binding));
         }
     }
-    if let Some(control) = config.cluster.as_ref().and_then(|cluster| cluster.control.as_ref()) {
+    for control in &listeners::of_controller(config, settings) {
         // Controllers are few, and shard 0 has the data that they ask for.
         for binding in ports::bind(control, 1)? {
             addresses.push(binding.local());
@@ -443,8 +444,7 @@ async fn run_shard(env: RealEnv, startup: Startup, options: Arc<Options>) {
     let ended = if serves {
         node::run_shard(env, (index, count), options, ends, bindings, main, stop).await
     } else {
-        let (_, binding) = bindings.into_iter().next().expect("a coordinator has its listener");
-        node::run_coordinator(env, options, binding, main, stop).await
+        node::run_controller(env, options, bindings, main, stop).await
     };
     let _ = news.send(News::Ended(index, ended));
 }

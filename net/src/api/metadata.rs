@@ -207,10 +207,11 @@ async fn create_missing<'a, E: NetEnv>(
     let Some(_place) = deadline::in_time(shard, Some(until), entered).await else {
         return failures;
     };
+    let (partitions, replication_factor) = shard.options().auto_created_layout();
     let topics = missing.iter().map(|name| NewTopic {
         name: (*name).to_owned(),
-        partitions: -1,
-        replication_factor: -1,
+        partitions,
+        replication_factor,
         assignments: Vec::new(),
         overrides: Vec::new(),
     });

@@ -64,8 +64,16 @@ async fn ask<E: NetEnv>(
     group: &str,
     beat: Option<Heartbeat>,
 ) -> Result<streams::Reply, Failure> {
-    let request =
-        Request::Streams(Box::new(streams::Request::new(group, View::new(shard.image()), beat)));
+    send(shard, context, group, streams::Request::new(group, View::new(shard.image()), beat)).await
+}
+
+async fn send<E: NetEnv>(
+    shard: &Shard<E>,
+    context: RequestContext<'_>,
+    group: &str,
+    request: streams::Request,
+) -> Result<streams::Reply, Failure> {
+    let request = Request::Streams(Box::new(request));
     match hosted::groups::ask(shard, context.tenant(), group, request).await {
         Ok(Reply::Streams(reply)) => reply.map_err(|fault| failure(&fault, group)),
         Ok(_) => unreachable!("a reply is of its request's kind"),
@@ -132,6 +140,10 @@ async fn beat<E: NetEnv>(
                 let notices =
                     reply.notices.iter_mut().filter(|it| it.0 == Status::MissingInternalTopics);
                 notices.for_each(|it| it.1 += &format!("; {why}"));
+                let mut request = streams::Request::new(group, View::new(shard.image()), None);
+                request.creation_error = Some(why);
+                // The member has its answer anyway.
+                _ = send(shard, context, group, request).await;
             }
         }
     }
@@ -160,10 +172,9 @@ async fn create<E: NetEnv>(
             topics.push(NewTopic {
                 name: topic.name.clone(),
                 partitions: topic.partitions,
-                replication_factor: if topic.replication_factor == 0 {
-                    -1
-                } else {
-                    topic.replication_factor
+                replication_factor: match topic.replication_factor {
+                    0 | -1 => shard.options().auto_created_layout().1,
+                    own => own,
                 },
                 assignments: Vec::new(),
                 overrides: topic

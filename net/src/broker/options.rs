@@ -124,6 +124,18 @@ pub struct QuorumOptions {
 }
 
 impl Options {
+    /// The partitions and the replication factor of a topic that this broker creates by itself: those of its own
+    /// settings, and -1 for each that it leaves to the controller.
+    pub(crate) fn auto_created_layout(&self) -> (i32, i16) {
+        let is_set =
+            |name| self.settings.iter().any(|it| it.name == name && it.source != Source::Default);
+        let own = &self.broker.topics;
+        (
+            if is_set("num.partitions") { own.num_partitions } else { -1 },
+            if is_set("default.replication.factor") { own.default_replication_factor } else { -1 },
+        )
+    }
+
     /// Derives the options for each of `shards` from the settings.
     pub fn new(resolved: Resolved, cluster: ClusterId, shards: usize) -> Options {
         let mut settings = resolved.described();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coordinator::controller::{Reply, Request};
 use coordinator::quorum::Mutant;
-use coordinator::quorum::since::Since;
+use coordinator::quorum::since::{News, Since};
 use coordinator::runtime::Answer;
 use engine::ids::{BrokerId, Offset};
 use engine::mutants::armed;
@@ -64,6 +64,8 @@ pub struct Controllers<E: NetEnv> {
     committed: Watch,
     /// … and the index of the controller that named it last, until a fetch turns to that one.
     freshest: Cell<Option<usize>>,
+    /// The controllers whose configured address is the only one that counts.
+    pub(super) pinned: BTreeSet<BrokerId>,
     pub(super) mutant: Option<Mutant>,
 }
 
@@ -105,6 +107,7 @@ impl<E: NetEnv> Controllers<E> {
             idle: RefCell::default(),
             committed: Watch::new(0),
             freshest: Cell::new(None),
+            pinned: BTreeSet::new(),
             mutant: None,
         }
     }
@@ -140,24 +143,35 @@ impl<E: NetEnv> Controllers<E> {
         self.current.replace(response.nodes.iter().map(|it| BrokerId(it.node_id)).collect());
         for node in response.nodes.iter() {
             let Some(listener) = node.listeners.first() else { continue };
-            let (id, address) = (BrokerId(node.node_id), listener.address());
-            match self.position(id) {
-                Some(at) if self.address(at) == address => {}
-                Some(at) => {
-                    self.idle.borrow_mut().retain(|(of, ..)| *of != at);
-                    self.voters.borrow_mut()[at].1 = address;
-                }
-                None => {
-                    // A bootstrap server has a negative id until its real one is known.
-                    let mut voters = self.voters.borrow_mut();
-                    match voters.iter_mut().find(|(known, at)| known.0 < 0 && *at == address) {
-                        Some((known, _)) => *known = id,
-                        None => voters.push((id, address)),
-                    }
+            self.note(BrokerId(node.node_id), listener.address());
+        }
+        Ok(())
+    }
+
+    /// Adds a voter that is not known yet.
+    pub(super) fn meet(&self, id: BrokerId, address: String) {
+        if self.position(id).is_none() {
+            self.note(id, address);
+        }
+    }
+
+    /// Takes the address of a voter.
+    fn note(&self, id: BrokerId, address: String) {
+        match self.position(id) {
+            Some(at) if self.address(at) == address || self.pinned.contains(&id) => {}
+            Some(at) => {
+                self.idle.borrow_mut().retain(|(of, ..)| *of != at);
+                self.voters.borrow_mut()[at].1 = address;
+            }
+            None => {
+                // A bootstrap server has a negative id until its real one is known.
+                let mut voters = self.voters.borrow_mut();
+                match voters.iter_mut().find(|(known, at)| known.0 < 0 && *at == address) {
+                    Some((known, _)) => *known = id,
+                    None => voters.push((id, address)),
                 }
             }
         }
-        Ok(())
     }
 
     /// Takes a hint about the current leader.
@@ -298,8 +312,8 @@ impl<E: NetEnv> Controllers<E> {
     }
 
     /// Fetches the metadata committed since `from`, waiting a few seconds for some. Asks voter
-    /// number `nth % voters` on a dedicated connection, kept in `link`. On a new connection it
-    /// first asks for the voters.
+    /// number `nth % voters` on a dedicated connection, kept in `link`. On a new connection, and after
+    /// a change of the voters, it asks for those.
     pub async fn since(
         &self,
         nth: usize,
@@ -330,6 +344,10 @@ impl<E: NetEnv> Controllers<E> {
         }
         let since = Since::decode(&response.since);
         let since = since.map_err(|error| LinkError::Io(std::io::Error::other(error)))?;
+        // A change of the voters is an entry without records.
+        if matches!(&since.news, News::Entries(entries) if entries.iter().any(Vec::is_empty)) {
+            self.learn(&mut open).await?;
+        }
         *link = Some(open);
         Ok(since)
     }

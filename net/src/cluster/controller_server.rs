@@ -29,6 +29,7 @@ use security::Connector;
 
 use crate::api::context::{Client, Policy, RequestContext, Role};
 use crate::api::credentials::Stored;
+use crate::broker::concurrency::together;
 use crate::broker::errors;
 use crate::broker::queues::Handshakes;
 use crate::broker::shard::Options;
@@ -87,6 +88,8 @@ struct Server<E: NetEnv> {
     /// Random, so that a stranger cannot choose an address in a node's bucket.
     key: u64,
     deaths: Rc<Deaths<E>>,
+    /// The number of the next connection.
+    connections: Cell<u64>,
 }
 
 /// The node at the other end of a conversation, as far as its requests have shown.
@@ -108,6 +111,24 @@ pub async fn serve<E: NetEnv>(
     metadata: Metadata<E>,
     stopping: Watch,
 ) {
+    let listeners = vec![(first_name(&options), listener)];
+    serve_all(env, options, listeners, metadata, stopping).await;
+}
+
+/// The name of the node's first controller listener.
+pub(crate) fn first_name(options: &Options) -> String {
+    let listener = options.broker.cluster.as_ref().and_then(|cluster| cluster.control.as_ref());
+    listener.expect("a controller has a listener").name.clone()
+}
+
+/// The same as [`serve`] for several listeners, each with its name.
+pub(crate) async fn serve_all<E: NetEnv>(
+    env: E,
+    options: Arc<Options>,
+    listeners: Vec<(String, E::Listener)>,
+    metadata: Metadata<E>,
+    stopping: Watch,
+) {
     let server = Rc::new(Server {
         deaths: Deaths::begin(&env, &metadata, &options),
         key: env.random(),
@@ -118,8 +139,15 @@ pub async fn serve<E: NetEnv>(
         options,
         handshakes: Handshakes::default(),
         accepted: std::array::from_fn(|_| Watch::new(0)),
+        connections: Cell::new(0),
     });
-    for connection in 0.. {
+    together(listeners.iter().map(|(name, it)| accept(&server, name, it)).collect()).await;
+    server.gate.close().await;
+}
+
+/// Starts a conversation for each connection to one listener, until the node stops.
+async fn accept<E: NetEnv>(server: &Rc<Server<E>>, name: &str, listener: &E::Listener) {
+    loop {
         let stopped = async {
             let _ = server.stopping.reach(1).await;
             None
@@ -138,10 +166,11 @@ pub async fn serve<E: NetEnv>(
             continue;
         }
         let Some(pass) = server.gate.enter() else { break };
-        let talking = server.clone();
+        let connection = server.connections.replace(server.connections.get() + 1);
+        let (talking, name) = (server.clone(), name.to_owned());
         server.env.spawn(Queue::Replication, async move {
             let (peer, caller) = (stream.peer(), Caller { connection, ..Caller::default() });
-            if let Err(why) = talking.converse(&Channel::new(stream), &caller).await {
+            if let Err(why) = talking.converse(&name, &Channel::new(stream), &caller).await {
                 tracing::debug!(%peer, why, "the conversation with a node ended");
             }
             if let Some(node) = caller.lifeline.get().filter(|_| talking.stopping.value() == 0) {
@@ -151,15 +180,17 @@ pub async fn serve<E: NetEnv>(
         });
         server.env.turn().await;
     }
-    server.gate.close().await;
 }
 
 impl<E: NetEnv> Server<E> {
-    /// Serves one connection, a request at a time, until it ends.
-    async fn converse(&self, channel: &Channel<E>, caller: &Caller) -> Result<(), String> {
+    /// Serves one connection to the listener `name`, a request at a time, until it ends.
+    async fn converse(
+        &self,
+        name: &str,
+        channel: &Channel<E>,
+        caller: &Caller,
+    ) -> Result<(), String> {
         let Options { broker, security, .. } = &*self.options;
-        let listener = broker.cluster.as_ref().and_then(|cluster| cluster.control.as_ref());
-        let name = &listener.ok_or("this node has no controller listener")?.name;
         let mut authentication =
             Authentication::new(security, name, Role::Controller, channel.socket.peer());
         let host = (self.key, host_of(channel.socket.peer().ip()));

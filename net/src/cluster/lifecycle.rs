@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coordinator::cluster::features::{
     COMPACTS_BY_DEFAULT, FEATURES, FeatureRange, HAS_BUCKET, HAS_MOVED, STARTED_UNCLEAN,
-    UNSYNCED_BY_DEFAULT,
+    UNSYNCED_BY_DEFAULT, peer_listener,
 };
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::controller::{
@@ -103,6 +103,9 @@ impl<E: NetEnv> Lifecycle<E> {
         }
         if options.remote.bucket().is_some() {
             registration.features.insert(HAS_BUCKET.into(), FeatureRange::OFF);
+        }
+        if let Some(quorum) = quorum {
+            registration.features.insert(peer_listener(&quorum.peer_listener), FeatureRange::OFF);
         }
         if options.has_moved {
             registration.features.insert(HAS_MOVED.into(), FeatureRange::OFF);

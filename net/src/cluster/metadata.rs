@@ -15,7 +15,7 @@ use std::time::Duration;
 use coordinator::controller::{Reply, Report, Request};
 use coordinator::image::Image;
 use coordinator::metadata::{Metadata, MetadataError};
-use coordinator::observer::Observer;
+use coordinator::observer::{ObserveError, Observer};
 use coordinator::quorum;
 use coordinator::runtime::{Answer, RequestError};
 use engine::env::{Env, Queue};
@@ -31,6 +31,7 @@ use crate::cluster::controller_client::Controllers;
 use crate::cluster::controller_server;
 use crate::cluster::isr_changes::IsrChanges;
 use crate::cluster::{lifelines, upgrade};
+use crate::config::listeners;
 use crate::env::NetEnv;
 
 /// Pause after a failed metadata fetch from a controller.
@@ -73,6 +74,8 @@ struct Inner<E: NetEnv> {
     /// The fetched image, for a node that has no controller of its own in the quorum.
     seen: RefCell<Arc<Image>>,
     seen_offset: Watch,
+    /// Raised to 1 if the quorum was rebuilt after this node had fetched metadata.
+    rebuilt: Watch,
     isr_changes: Rc<IsrChanges>,
 }
 
@@ -89,6 +92,9 @@ impl<E: NetEnv> ControllerAccess<E> {
             let mut others =
                 Controllers::new(env, connector.clone(), options.me, quorum.voters.clone());
             others.mutant = options.broker.quorum_mutant;
+            if listeners::has_several_for_controllers(&options.settings) {
+                others.pinned = quorum.voters.iter().map(|(id, _)| *id).collect();
+            }
             others
         });
         let access = ControllerAccess(Rc::new(Inner {
@@ -98,6 +104,7 @@ impl<E: NetEnv> ControllerAccess<E> {
             others,
             seen: RefCell::new(Arc::new(Image::empty())),
             seen_offset: Watch::new(0),
+            rebuilt: Watch::new(0),
             isr_changes: Rc::default(),
         }));
         match &access.0.voter {
@@ -145,7 +152,13 @@ impl<E: NetEnv> ControllerAccess<E> {
                 upgrade::decide(&self.0.env, &self.0.connector, metadata, request.clone()).await;
             match (decided, &self.0.others) {
                 (Ok(answer), _) => return Some(answer),
-                (Err(RequestError::NotController { leader }), Some(others)) => others.hint(leader),
+                (Err(RequestError::NotController { leader }), Some(others)) => {
+                    // The settings may name none of the voters that are left.
+                    let voters = lifelines::voters_of(metadata).into_iter();
+                    let known = voters.filter(|it| Some(it.0) == leader && !it.1.is_empty());
+                    known.for_each(|(id, address)| others.meet(id, address));
+                    others.hint(leader);
+                }
                 (Err(error), _) => {
                     tracing::warn!(%error, "the controller did not decide");
                     return None;
@@ -180,6 +193,12 @@ impl<E: NetEnv> ControllerAccess<E> {
             None => told.await?,
         }
         Ok(self.image())
+    }
+
+    /// Waits until the metadata that this node has seen turns out to be that of a former quorum.
+    pub(crate) async fn rebuilt(&self) -> StartError {
+        let _ = self.0.rebuilt.reach(1).await;
+        StartError::Refused(ObserveError::Rebuilt.to_string())
     }
 
     /// Closes the metadata cleanly.
@@ -220,6 +239,9 @@ pub(crate) async fn join<E: Env>(env: &E, options: &Options) -> Result<Metadata<
         }
     };
     let (metadata, opened) = Metadata::join(env, &dir, quorum, config).await?;
+    if listeners::has_several_for_controllers(&options.settings) {
+        metadata.pin_addresses();
+    }
     tracing::debug!(?opened, "metadata opened");
     Ok(metadata)
 }
@@ -277,7 +299,9 @@ async fn follow<E: NetEnv>(access: ControllerAccess<E>, stopping: Watch) {
             Ok(since) => {
                 others.hint(since.leader);
                 observer.on_since(&since).map_err(|error| {
-                    if unreadable.replace(observer.offset()) != Some(observer.offset()) {
+                    if matches!(error, ObserveError::Rebuilt) {
+                        inner.rebuilt.raise(1);
+                    } else if unreadable.replace(observer.offset()) != Some(observer.offset()) {
                         tracing::error!(%error, "this node cannot read the committed metadata");
                     }
                     error.to_string()

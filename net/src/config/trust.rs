@@ -186,9 +186,10 @@ impl Layers {
             let why = format!("add its protocol, as in {name}:SASL_SSL or {name}:PLAINTEXT");
             named.or(is_plain.then_some(Protocol::Plaintext)).ok_or(Wrong { key: MAP.into(), why })
         };
+        let names = self.text("controller.listener.names");
+        let control = listeners::with_further(config, self.text("listeners"), names);
         let (settings, mut wrongs) = (&mut config.security, BTreeMap::new());
-        let control = config.cluster.as_ref().and_then(|cluster| cluster.control.as_ref());
-        for name in config.listeners.iter().chain(control).map(|listener| &listener.name) {
+        for name in config.listeners.iter().chain(&control).map(|listener| &listener.name) {
             match protocol(name).and_then(|protocol| Inbound::parse(&all, name, protocol)) {
                 Ok(inbound) if inbound.protocol == Protocol::Plaintext => {}
                 Ok(inbound) => drop(settings.listeners.insert(name.clone(), inbound)),
@@ -207,7 +208,7 @@ impl Layers {
                 settings.to_brokers = outbound(&cluster.peer_listener, rows::TO_BROKERS);
             }
             let named = listeners::names(self.text("controller.listener.names"));
-            match control.map(|listener| &listener.name).or(named.first()) {
+            match control.first().map(|listener| &listener.name).or(named.first()) {
                 Some(name) => settings.to_controllers = outbound(name, rows::TO_CONTROLLERS),
                 None if is_plain => {}
                 None => {

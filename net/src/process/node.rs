@@ -28,6 +28,7 @@ use crate::cluster::lifecycle::Lifecycle;
 use crate::cluster::lifelines::{self, Lifelines};
 use crate::cluster::metadata::{self, ControllerAccess, StartError};
 use crate::cluster::report;
+use crate::config::listeners;
 use crate::env::NetEnv;
 use crate::hosted;
 use crate::metrics::survey::Survey;
@@ -127,8 +128,6 @@ pub async fn run_shard<E: NetEnv>(
         report::on_image(shard, delta);
     };
     let shard = Shard::new(&env, (index, count), options, ends, on_image, hosted::on_role);
-    let control = shard.options().broker.cluster.as_ref().and_then(|c| c.control.clone());
-    let control = control.map(|listener| listener.name);
     let surveys = answer_surveys(&process, async || survey::take(&shard).await);
     let mut stop = Box::pin(future::or(stop, surveys));
     replay(&shard).await?;
@@ -142,19 +141,21 @@ pub async fn run_shard<E: NetEnv>(
             let fail = move |at, why: String| own.stores.shared(at).disk.fail(&why);
             let dirs =
                 Watched::begin(&env, &shard.options, access.voter(), &shard.phase.released, fail);
-            let mut bindings = bindings;
-            if let Some(at) = bindings.iter().position(|(name, _)| Some(name) == control.as_ref()) {
+            let control = listeners::of_controller(&shard.options.broker, &shard.options.settings);
+            let (control, bindings): (Vec<_>, _) = bindings
+                .into_iter()
+                .partition(|(name, _)| control.iter().any(|it| it.name == *name));
+            if !control.is_empty() {
                 // The others must reach this controller before anything can be decided.
-                let listener =
-                    env.listen(bindings.remove(at).1).await.map_err(NodeError::Listen)?;
+                let listeners = listen_as_controller(&env, control).await?;
                 let metadata = access.voter().expect("it has a coordinators' listener").clone();
                 let stopping = shard.phase.released.clone();
                 env.spawn(
                     Queue::Replication,
-                    controller_server::serve(
+                    controller_server::serve_all(
                         env.clone(),
                         shard.options.clone(),
-                        listener,
+                        listeners,
                         metadata,
                         stopping,
                     ),
@@ -166,7 +167,7 @@ pub async fn run_shard<E: NetEnv>(
                 Ok(None)
             };
             // Without its own vote it might wait for ever to become a member.
-            let lost = async { vote_lost(access.voter()).await.map(|()| None) };
+            let lost = async { metadata_lost(Some(&access), shard.options()).await.map(|()| None) };
             let Some(lifecycle) = future::or(future::or(lost, joining), stopped).await? else {
                 // The broker is stopped before it joined. The other shards may already have their
                 // image and wait for their release.
@@ -221,13 +222,13 @@ pub async fn run_shard<E: NetEnv>(
         std::future::pending().await
     };
     let disk = future::or(disk, log_dirs);
-    let voter = controller.as_ref().and_then(|(access, ..)| access.voter());
+    let lost = metadata_lost(controller.as_ref().map(|(access, ..)| access), shard.options());
     let succeeded = async {
         let Some((_, lifecycle, dirs)) = &controller else { return std::future::pending().await };
         let succeeded = async { NodeError::Succeeded(lifecycle.successor().await) };
         Err(future::or(succeeded, async { NodeError::Vote(dirs.failure().await) }).await)
     };
-    future::or(future::or(disk, vote_lost(voter)), future::or(succeeded, stopped)).await?;
+    future::or(future::or(disk, lost), future::or(succeeded, stopped)).await?;
     if let Some((_, lifecycle, _)) = &controller {
         lifecycle.leave().await;
         shard.release();
@@ -325,8 +326,21 @@ pub async fn lose_log_dirs<E: NetEnv>(shard: &Shard<E>, process: &impl Process) 
     together(each.collect()).await;
 }
 
+/// Waits until this broker can no longer follow the metadata.
+async fn metadata_lost<E: NetEnv>(
+    access: Option<&ControllerAccess<E>>,
+    options: &Options,
+) -> Result<(), NodeError> {
+    let Some(access) = access else { return std::future::pending().await };
+    future::or(vote_lost(access.voter(), options), async { Err(access.rebuilt().await.into()) })
+        .await
+}
+
 /// Waits until the controller of this process, if there is one, fails.
-async fn vote_lost<E: NetEnv>(voter: Option<&Metadata<E>>) -> Result<(), NodeError> {
+async fn vote_lost<E: NetEnv>(
+    voter: Option<&Metadata<E>>,
+    options: &Options,
+) -> Result<(), NodeError> {
     let Some(metadata) = voter else { return std::future::pending().await };
     let why = metadata.failure().await;
     if let Some(unreadable) = metadata.unreadable() {
@@ -339,7 +353,9 @@ async fn vote_lost<E: NetEnv>(voter: Option<&Metadata<E>>) -> Result<(), NodeErr
         [libc::ENOSPC, libc::EDQUOT, libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EAGAIN]
             .map(|code| io::Error::from_raw_os_error(code).to_string());
     let is_old = why.contains(&Refusal::OldCopy.to_string());
-    let passes = is_old || passes.iter().any(|text| why.contains(text));
+    // With `metadata.log.dir`, the failure says nothing about the first log directory.
+    let passes =
+        is_old || options.dirs.metadata.is_some() || passes.iter().any(|text| why.contains(text));
     Err(if passes { NodeError::Vote(why) } else { NodeError::Disk(why) })
 }
 
@@ -381,11 +397,34 @@ pub async fn listen<E: NetEnv>(
     Ok(())
 }
 
+async fn listen_as_controller<E: NetEnv>(
+    env: &E,
+    bindings: Vec<(String, E::Binding)>,
+) -> Result<Vec<(String, E::Listener)>, NodeError> {
+    let mut listeners = Vec::new();
+    for (name, binding) in bindings {
+        listeners.push((name, env.listen(binding).await.map_err(NodeError::Listen)?));
+    }
+    Ok(listeners)
+}
+
 /// Runs a controller without partitions until `stop` completes or the device fails.
 pub async fn run_coordinator<E: NetEnv>(
     env: E,
     options: Arc<Options>,
     binding: E::Binding,
+    process: impl Process,
+    stop: impl Future<Output = ()>,
+) -> Result<(), NodeError> {
+    let bindings = vec![(controller_server::first_name(&options), binding)];
+    run_controller(env, options, bindings, process, stop).await
+}
+
+/// The same with several listeners, each with its name.
+pub(crate) async fn run_controller<E: NetEnv>(
+    env: E,
+    options: Arc<Options>,
+    bindings: Vec<(String, E::Binding)>,
     process: impl Process,
     stop: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
@@ -398,16 +437,16 @@ pub async fn run_coordinator<E: NetEnv>(
             metadata.clone(),
         ),
     );
-    let listener = env.listen(binding).await.map_err(NodeError::Listen)?;
+    let listeners = listen_as_controller(&env, bindings).await?;
     let stopping = Watch::new(0);
     let dirs = Watched::begin(&env, &options, Some(&metadata), &stopping, |_, _| {});
     let own = metadata.clone();
     let voters = move || lifelines::voters_of(&own);
     Lifelines::begin(&env, &options, voters, stopping.clone());
-    let serving = controller_server::serve(
+    let serving = controller_server::serve_all(
         env.clone(),
-        options,
-        listener,
+        options.clone(),
+        listeners,
         metadata.clone(),
         stopping.clone(),
     );
@@ -419,7 +458,7 @@ pub async fn run_coordinator<E: NetEnv>(
         Ok(())
     };
     let failed = async { Err(NodeError::Vote(dirs.failure().await)) };
-    future::or(future::or(vote_lost(Some(&metadata)), failed), stopped).await?;
+    future::or(future::or(vote_lost(Some(&metadata), &options), failed), stopped).await?;
     stopping.raise(1);
     metadata.close().await.map_err(NodeError::Close)
 }

@@ -12,6 +12,7 @@ use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use coordinator::cluster::features;
 use engine::env::Queue;
 use engine::wait::Watch;
 use futures_lite::future;
@@ -41,7 +42,10 @@ type Accepted<E> = (<E as NetEnv>::Stream, Duration);
 struct Acceptor<E: NetEnv> {
     shard: Shard<E>,
     name: String,
-    role: Role,
+    /// Whether it is this broker's inter-broker listener.
+    is_of_peers: bool,
+    /// The feature that a broker lists whose inter-broker listener has this name.
+    feature: String,
     backlog: RefCell<Backlog<Accepted<E>>>,
     /// Rises with each connection that has to wait.
     queued: Watch,
@@ -58,10 +62,10 @@ fn connections_max<E: NetEnv>(shard: &Shard<E>) -> usize {
 pub(crate) async fn run<E: NetEnv>(shard: Shard<E>, listener: E::Listener, name: String) {
     let options = shard.options();
     let is_of_peers = options.quorum.as_ref().is_some_and(|quorum| quorum.peer_listener == name);
-    let role = if is_of_peers { Role::Replica } else { Role::Client };
+    let feature = features::peer_listener(&name);
     let spare = options.sizing.connections_max / 32 / options.sizing.shards;
     let backlog = Backlog::new(spare.clamp(2, WAITING_MAX)).into();
-    let acceptor = Acceptor { shard, name, role, backlog, queued: Watch::new(0) };
+    let acceptor = Acceptor { shard, name, is_of_peers, feature, backlog, queued: Watch::new(0) };
     let stopping = async { _ = acceptor.shard.phase.stopping.reach(1).await };
     future::or(stopping, future::or(acceptor.serve_backlog(), acceptor.accept(&listener))).await;
 }
@@ -73,7 +77,7 @@ impl<E: NetEnv> Acceptor<E> {
         loop {
             shard.env().turn().await;
             match listener.accept().await {
-                Ok(stream) if self.role != Role::Client => self.on_peer(stream),
+                Ok(stream) if self.admits_brokers() => self.on_peer(stream),
                 // This comes first: a connection that is refused must not use up the broker's rate.
                 Ok(stream) => {
                     if let Some(delay) = admit(shard, stream.peer()) {
@@ -88,6 +92,16 @@ impl<E: NetEnv> Acceptor<E> {
         }
     }
 
+    /// Brokers change their inter-broker listener one at a time. So each one that a live broker uses counts.
+    fn admits_brokers(&self) -> bool {
+        self.is_of_peers
+            || self
+                .shard
+                .image()
+                .brokers()
+                .any(|it| !it.fenced && it.features.contains_key(&self.feature))
+    }
+
     /// The most connections of clients, by the present `max.connections`.
     fn connections_max(&self) -> usize {
         connections_max(&self.shard)
@@ -100,7 +114,7 @@ impl<E: NetEnv> Acceptor<E> {
             .peers
             .set_capacity(self.connections_max().max(options.sizing.connections_default));
         match options.pools.connect_peer(from) {
-            Some(counted) => self.begin((stream, Duration::ZERO), counted),
+            Some(counted) => self.begin((stream, Duration::ZERO), Role::Replica, counted),
             None => hit(&self.shard, Limit::Connections, from),
         }
     }
@@ -157,14 +171,14 @@ impl<E: NetEnv> Acceptor<E> {
     fn begin_client(&self, accepted: Accepted<E>) {
         let from = accepted.0.peer().ip();
         if may_add(&self.shard, from) {
-            self.begin(accepted, self.shard.options().pools.connect_client(from));
+            self.begin(accepted, Role::Client, self.shard.options().pools.connect_client(from));
         }
     }
 
-    fn begin(&self, (stream, delay): Accepted<E>, counted: Counted) {
+    fn begin(&self, (stream, delay): Accepted<E>, role: Role, counted: Counted) {
         let (shard, options, peer) = (self.shard.clone(), self.shard.options(), stream.peer());
         let Some(pass) = shard.phase.gate.enter() else { return };
-        let authentication = Authentication::new(&options.security, &self.name, self.role, peer);
+        let authentication = Authentication::new(&options.security, &self.name, role, peer);
         let arrival = Arrival { authentication, counted: Some(counted), tls: None, moved: None };
         self.shard.env().spawn(Queue::Request, async move {
             if !delay.is_zero() {

@@ -164,10 +164,11 @@ async fn destination<E: NetEnv>(shard: &Shard<E>, name: &str) -> Result<Arc<Topi
         return Err(format!("{name} does not begin with {:?}", config.dead_letter_prefix));
     }
     if config.creates_dead_letter_topics && shard.image().topic(name).is_none() {
+        let (partitions, replication_factor) = shard.options().auto_created_layout();
         let topics = vec![NewTopic {
             name: name.into(),
-            partitions: -1,
-            replication_factor: -1,
+            partitions,
+            replication_factor,
             assignments: Vec::new(),
             overrides: vec![(OPT_IN.into(), Some("true".into()))],
         }];

@@ -34,11 +34,11 @@ pub struct Report {
 pub fn run(resolved: &Resolved, now: i64) -> Report {
     let (config, mut report) = (&resolved.config, Report::default());
     let (settings, cluster) = (&config.security, config.cluster.as_ref());
-    let control = cluster.and_then(|cluster| cluster.control.as_ref());
-    for listener in config.listeners.iter().chain(control) {
+    let control = net::config::listeners::of_controller(config, &Vec::from_iter(resolved.shown()));
+    for listener in config.listeners.iter().chain(&control) {
         let (name, host, port) = (&listener.name, &listener.host, listener.port);
         let inbound = settings.listeners.get(name).cloned().unwrap_or_default();
-        let (purpose, harm) = if Some(listener) == control {
+        let (purpose, harm) = if control.contains(listener) {
             ("the controller", "pose as a node and change the cluster's metadata")
         } else if cluster.is_some_and(|cluster| cluster.peer_listener == *name) {
             ("replicas", "pose as a broker and copy every partition")
@@ -60,7 +60,7 @@ pub fn run(resolved: &Resolved, now: i64) -> Report {
             "controllers",
             &settings.to_controllers,
             is_far,
-            control.map(|it| &it.name),
+            control.first().map(|it| &it.name),
         );
         if cluster.serves {
             report.way(

@@ -192,6 +192,7 @@ pub(super) fn described(
             };
         }
     };
+    let is_not_ready = group.state == "NotReady";
     let names = |all: &[String]| all.iter().cloned().map(Cow::Owned).collect();
     let internal = |all: &[InternalTopic]| {
         let each = all.iter().map(|it| wire::InternalTopic {
@@ -210,6 +211,8 @@ pub(super) fn described(
         repartition_source_topics: internal(&it.repartition_sources),
     });
     describe::DescribedGroup {
+        // Kafka has no field for it, and its clients read no message without an error.
+        error_message: group.plan.obstacle.clone().filter(|_| is_not_ready).map(|it| it.1.into()),
         group_state: group.state.into(),
         group_epoch: group.epoch,
         assignment_epoch: group.assignment_epoch,
