@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use coordinator::cluster::quota::Kind;
 use coordinator::image::Image;
 use engine::Store;
 use engine::env::Env;
@@ -111,6 +112,12 @@ pub struct ShardMetrics {
     pub share: ShareMetrics,
     /// Bytes of Produce requests, in the order of [`ACKS`].
     pub produced_bytes: [AtomicU64; 3],
+    /// Bytes of the batches sent to consumers.
+    #[doc(hidden)]
+    pub fetched_bytes: AtomicU64,
+    /// The work of quotas and of replication throttles.
+    #[doc(hidden)]
+    pub throttles: Throttles,
     produced: [Histogram; 3],
     /// Responses by API and by their first error.
     errors: Mutex<BTreeMap<(i16, ErrorCode), u64>>,
@@ -118,6 +125,32 @@ pub struct ShardMetrics {
     journals: Mutex<Vec<Arc<Histogram>>>,
     /// The figures of the stores, likewise.
     stores: Mutex<Vec<Arc<Usage>>>,
+}
+
+/// How much one shard has slowed clients and replicas down.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Throttles {
+    /// Responses that have asked a client to pause, in the order of [`Throttles::KINDS`].
+    pub pauses: [AtomicU64; 4],
+    /// The sum of those pauses in microseconds, likewise.
+    pub pause_micros: [AtomicU64; 4],
+    /// The time for which requests of clients that did not pause were held back, in microseconds.
+    pub held_micros: AtomicU64,
+    /// Bytes sent to throttled replicas.
+    pub replica_bytes: AtomicU64,
+}
+
+impl Throttles {
+    /// The kinds of quotas.
+    pub const KINDS: [Kind; 4] =
+        [Kind::Produce, Kind::Fetch, Kind::RequestPercentage, Kind::ControllerMutations];
+
+    pub(crate) fn on_pause(&self, kind: Kind, pause: Duration) {
+        raise(&self.pauses[kind as usize], 1);
+        raise(&self.pause_micros[kind as usize], pause.as_micros() as u64);
+    }
 }
 
 /// How many records of share groups have had each fate on one shard.
@@ -155,6 +188,8 @@ impl Default for ShardMetrics {
             shard_calls: AtomicU64::new(0),
             share: ShareMetrics::default(),
             produced_bytes: Default::default(),
+            fetched_bytes: AtomicU64::new(0),
+            throttles: Throttles::default(),
             produced: Default::default(),
             errors: Mutex::default(),
             journals: Mutex::default(),
@@ -253,6 +288,13 @@ impl Metrics {
             scaling,
             image: Mutex::new(Arc::new(Image::empty())),
         }
+    }
+
+    /// The bytes of all Produce requests, and of all batches sent to consumers.
+    #[doc(hidden)]
+    pub fn client_bytes(&self) -> [u64; 2] {
+        let produced = (0..ACKS.len()).map(|at| self.sum(|shard| &shard.produced_bytes[at])).sum();
+        [produced, self.sum(|shard| &shard.fetched_bytes)]
     }
 
     /// Records shard 0's current image.

@@ -14,6 +14,7 @@ CASES = [
     ("GroupStalled", "group_active" + GROUP, "1 0 " * 16, "0x30", {"group_stalled_seconds" + GROUP: "0+60x30"}),
     ("LagUnknown", "group_sample_failures_total", "0+1x30", "0x20 3x10", {}),
     ("LimitReached", 'limit_hits_total limit="producers"', "0+1x30", "0x30", {}),
+    ("CertificateExpiring", 'certificate_expiry_timestamp_seconds listener="L"', f"{13 * 86400}x30", f"{15 * 86400}x30", {}),
     ("UnderReplicated", "partitions_under_replicated", "1x30", "0x27 1x3", {}),
     ("UnderMinIsr", "partitions_under_min_isr", "1x30", "0x30", {}),
     ("IsrFlapping", "isr_shrinks_total", "0+1x30", "0x27 900x3", {}),

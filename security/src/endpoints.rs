@@ -146,6 +146,19 @@ impl Security {
         self.acceptors.values().flat_map(|it| &it.oauth).for_each(|it| it.keys.refresh(now));
     }
 
+    /// By listener, when the first of the node's own certificates that are in use there expires, in seconds since 1970.
+    #[doc(hidden)]
+    pub fn expiries(&self) -> BTreeMap<String, i64> {
+        let servers = self.acceptors.values().flat_map(|it| &it.tls).filter_map(Watched::expiry);
+        let clients = self.to_brokers.tls.iter().chain(&self.to_controllers.tls);
+        let mut all = BTreeMap::new();
+        for (listener, at) in servers.chain(clients.filter_map(Watched::expiry)) {
+            let first = all.entry(listener.to_owned()).or_insert(at);
+            *first = at.min(*first);
+        }
+        all
+    }
+
     /// The acceptor of a listener; a plain one if the settings do not name it.
     pub fn acceptor(&self, listener: &str) -> Arc<Acceptor> {
         self.acceptors.get(&listener.to_ascii_uppercase()).unwrap_or(&self.plain).clone()
@@ -341,7 +354,8 @@ struct Watched<T> {
     listener: Option<String>,
     configured: TlsSettings,
     build: Build<T>,
-    current: Mutex<Arc<T>>,
+    /// With the earliest expiry in the chain of its own certificate.
+    current: Mutex<(Arc<T>, Option<i64>)>,
     /// Held while files are read, so that an older configuration cannot overtake a newer one.
     source: Mutex<Source>,
 }
@@ -367,13 +381,18 @@ impl<T> Watched<T> {
     ) -> Result<Watched<T>, String> {
         let settings = stores::applied(configured, listener, given)?;
         let seen = digests(&settings);
-        let current = Mutex::new(build(&settings)?.into());
+        let current =
+            Mutex::new((build(&settings)?.into(), listener.and_then(|_| expiry(&settings))));
         let (listener, source) = (listener.map(String::from), Source { settings, seen }.into());
         Ok(Watched { listener, configured: configured.clone(), build, current, source })
     }
 
     fn current(&self) -> Arc<T> {
-        lock(&self.current).clone()
+        lock(&self.current).0.clone()
+    }
+
+    fn expiry(&self) -> Option<(&str, i64)> {
+        self.listener.as_deref().zip(lock(&self.current).1)
     }
 
     /// Loads the configuration for these dynamic settings, unless it is in use.
@@ -383,10 +402,10 @@ impl<T> Watched<T> {
             return Ok(None);
         }
         let seen = digests(&settings);
-        let config = (self.build)(&settings)?;
+        let config = ((self.build)(&settings)?.into(), expiry(&settings));
         Ok(Some(Box::new(move || {
             let mut source = lock(&self.source);
-            (*source, *lock(&self.current)) = (Source { settings, seen }, config.into());
+            (*source, *lock(&self.current)) = (Source { settings, seen }, config);
         })))
     }
 
@@ -398,13 +417,17 @@ impl<T> Watched<T> {
         }
         match (self.build)(&source.settings) {
             Ok(config) => {
-                *lock(&self.current) = config.into();
+                *lock(&self.current) = (config.into(), expiry(&source.settings));
                 let files: Vec<_> = source.settings.files().collect();
                 tracing::info!(?files, "new connections use the changed certificates");
             }
             Err(why) => tracing::warn!("the old certificates stay in use: {why}"),
         }
     }
+}
+
+fn expiry(settings: &TlsSettings) -> Option<i64> {
+    settings.chain().ok()?.iter().map(|certificate| certificate.not_after).min()
 }
 
 fn digests(settings: &TlsSettings) -> Vec<Option<[u8; 32]>> {

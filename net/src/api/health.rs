@@ -66,8 +66,12 @@ pub async fn describe<E: NetEnv>(
             false => -1,
         });
     let handover_age = health.handed_over_at().map(|at| shard.env().wall().millis_since(at));
+    let [produced_bytes, fetched_bytes] =
+        shard.options().metrics.client_bytes().map(u64::cast_signed);
     Ok(context.encode(&DescribeHealthResponse {
         error_code: ErrorCode::None,
+        produced_bytes,
+        fetched_bytes,
         dirs: shard
             .stores
             .dirs

@@ -87,6 +87,12 @@ impl Quotas {
         own.max(self.time.map(|meter| pause(meter).min(most))).unwrap_or_default()
     }
 
+    /// The quota that has asked for a `pause`.
+    pub(crate) fn cause(&self, pause: Duration, usage: &impl Ledger, now: Instant) -> Kind {
+        let for_time = Quotas { own: None, ..*self }.throttle_time(usage, now);
+        self.own.filter(|_| for_time < pause).map_or(Kind::RequestPercentage, |(kind, _)| kind)
+    }
+
     /// Charges bytes or partitions, if the request has a quota of this kind.
     pub fn charge(&self, usage: &impl Ledger, kind: Kind, units: usize, now: Instant) {
         if let Some((_, meter)) = self.own.filter(|own| own.0 == kind) {

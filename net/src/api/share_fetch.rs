@@ -384,6 +384,7 @@ fn encode<E: NetEnv>(
             Some(Ok(Lent { ranges, pieces, bytes, .. })) => {
                 shard.partitions().traffic.borrow_mut().entry(id.topic).or_default().bytes_out +=
                     bytes as u64;
+                engine::histogram::raise(&shard.metrics().fetched_bytes, bytes as u64);
                 partition.records =
                     Some(Records::Elsewhere { slot: records.len() as u32, len: bytes });
                 partition.acquired_records = ranges.into_iter().map(range).collect();

@@ -289,7 +289,12 @@ impl<E: NetEnv> Connection<E> {
                 return Err(End::Closed);
             }
             self.times.active.set(env.now());
-            env.sleep_until(until.min(env.now().after(THROTTLE_STEP))).await;
+            let step = until.since(env.now()).min(THROTTLE_STEP);
+            env.sleep_until(env.now().after(step)).await;
+            engine::histogram::raise(
+                &self.shard.metrics().throttles.held_micros,
+                step.as_micros() as u64,
+            );
         }
         self.times.arrived(env.now());
         let quotas = current();
@@ -513,7 +518,11 @@ impl<E: NetEnv> Connection<E> {
             true => quotas.throttle_time(&*self.shard.options().usage, now),
             false => Duration::ZERO,
         };
-        response.set_throttle_time(pause.max(quotas.throttle_time(usage, now)));
+        let pause = pause.max(quotas.throttle_time(usage, now));
+        if !pause.is_zero() {
+            self.shard.metrics().throttles.on_pause(quotas.cause(pause, usage, now), pause);
+        }
+        response.set_throttle_time(pause);
         response
     }
 

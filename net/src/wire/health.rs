@@ -114,6 +114,10 @@ message! {
         metadata_dirs: Array<'a, HealthOfDir<'a>> [0.., tag 4],
         /// The time by its machine's own clock; -1 before 0.3.
         wall_ms: i64 [0.., tag 5] = -1,
+        /// The bytes of its Produce requests; -1 before 0.3.
+        produced_bytes: i64 [0.., tag 6] = -1,
+        /// The bytes of the batches that it has sent to consumers; -1 before 0.3.
+        fetched_bytes: i64 [0.., tag 7] = -1,
     }
 
     /// The release and the troubles of a dedicated controller.

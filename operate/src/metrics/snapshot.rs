@@ -167,6 +167,8 @@ pub struct Snapshot {
     pub process: Process,
     /// `None` without a bucket or a fault.
     pub bucket: Option<Bucket>,
+    /// By listener, in seconds since 1970.
+    pub certificate_expiries: BTreeMap<String, i64>,
 }
 
 impl Snapshot {
@@ -225,6 +227,7 @@ impl Snapshot {
                 .max(node.config.shard_queued_bytes_max),
             process: Process::read(),
             bucket: Bucket::of(node),
+            certificate_expiries: node.security.expiries(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::row::Metric;
 
+mod access;
 mod clients;
 mod cluster;
 mod healing;
@@ -17,6 +18,7 @@ pub use kafka::KAFKA;
 pub const SECTIONS: &[(&str, &[Metric])] = &[
     ("Topics", clients::TOPICS),
     ("Requests", clients::REQUESTS),
+    ("Quotas and certificates", access::ACCESS),
     ("Consumer groups", clients::GROUPS),
     ("Share groups", share_groups::SHARE_GROUPS),
     ("Replication", cluster::REPLICATION),

@@ -79,6 +79,7 @@ fn the_largest_page_fits_in_a_mebibyte() {
             devices: [BIG; 3],
             held_bytes_max: 1 << 30,
             process: super::system::Process::read(),
+            certificate_expiries: (0..17).map(|n| (format!("{n:64}"), 1 << 32)).collect(),
             bucket: Some(super::snapshot::Bucket {
                 remote: tiering::remote::Remote::new(None, tiering::keys::Keys::new("", "")).into(),
                 figures: Default::default(),

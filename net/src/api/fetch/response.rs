@@ -60,6 +60,7 @@ pub(super) fn encode<E: NetEnv>(
         if let Some((found, id)) = found.filter(|it| it.bytes > 0).zip(view.id_of(slot)) {
             shard.partitions().traffic.borrow_mut().entry(id.topic).or_default().bytes_out +=
                 found.bytes as u64;
+            engine::histogram::raise(&shard.metrics().fetched_bytes, found.bytes as u64);
         }
         let mut partition = response_of(slot, read, view.terms.isolation, &mut pieces);
         let mut is_silent = plan.is_incremental() && !has_news;

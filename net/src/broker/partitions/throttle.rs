@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use engine::config::{NamedReplicas, replicas};
 use engine::env::Queue;
+use engine::histogram::raise;
 use engine::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use engine::wait::Watch;
 use replication::Partition;
@@ -145,5 +146,6 @@ pub fn spend<E: NetEnv>(
 ) {
     if let Some(limits) = limits(cx, partition, id, replica) {
         cx.options().throttle.spend(replica, &limits, bytes, cx.env().now());
+        raise(&cx.metrics().throttles.replica_bytes, bytes as u64);
     }
 }
