@@ -164,8 +164,11 @@ def changed_offsets():
 
 def formatted_offsets():
     place = coordinator_partition(GROUP)
+    reader = ck.Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "unused"})
+    start, end = reader.get_watermark_offsets(ck.TopicPartition("__consumer_offsets", int(place)), timeout=60)
+    reader.close()
     output = console(
-        *["--topic", "__consumer_offsets", "--partition", place, "--offset", "earliest", "--timeout-ms", 4000],
+        *["--topic", "__consumer_offsets", "--partition", place, "--offset", "earliest", "--max-messages", end - start],
         *["--formatter", "org.apache.kafka.tools.consumer.OffsetsMessageFormatter"],
     )
     # The formatter puts one object right behind the other, without a line feed.

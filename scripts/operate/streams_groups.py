@@ -76,7 +76,9 @@ def bad_topologies(cluster: Cluster) -> None:
     assert join("d", StateChangelogTopics=[{"Name": "d-changelog", "Partitions": 2}])["ErrorCode"] == INVALID_TOPOLOGY
     assert join("d", SourceTopics=["__consumer_offsets"])["ErrorCode"] == INVALID_TOPOLOGY
     assert join("d", SourceTopicRegex=["shop.*"])["ErrorCode"] == INVALID_REQUEST
-    for group in "abc":
+    for group, reason in zip("abc", ("absent", "three has 3", "Creation failed for c-changelog"), strict=True):
+        has(cluster.run("group", "describe", group), "It is not ready. ", reason)
+        has(cluster.json("group", "describe", group)["not_ready_reason"], reason)
         described = call(cluster.bootstrap, "StreamsGroupDescribe", 0, GroupIds=[group])["Groups"][0]
         assert described["GroupState"] == "NotReady", described
         call(cluster.bootstrap, "StreamsGroupHeartbeat", 1, GroupId=group, MemberId="m", MemberEpoch=-1)
@@ -89,8 +91,9 @@ def look(cluster: Cluster) -> None:
     has(tool(*groups, "--list", "--state"), GROUP, "Stable")
     has(tool(*groups, "--describe", "--group", GROUP, "--members"), "ACTIVE: ", "STANDBY: ")
     has(tool(*groups, "--describe", "--group", GROUP), "shop-lines", "shop-app-words-repartition")
+    stored = len(cluster.run("consume", "__consumer_offsets", "-f", r"%o\n").splitlines())
     has(tool("consumer.ConsoleConsumer", "--bootstrap-server", cluster.bootstrap, "--topic", "__consumer_offsets", "--from-beginning",
-             "--timeout-ms", 3000, "--formatter", "StreamsRecordsJava"),
+             "--max-messages", stored, "--formatter", "StreamsRecordsJava"),
         '"stateChangelogTopics"', '"userEndpoint":{"host":"localhost"', '"assignmentEpochs"', '"validatedTopologyEpoch"')
     has(cluster.run("group", "describe", GROUP), "streams protocol", "STANDBY-TASKS")
     with Browser() as browser:

@@ -61,6 +61,15 @@ impl Admin {
         })
     }
 
+    /// Why a streams group is `NotReady`. Kafka and releases before 0.3 do not tell.
+    pub fn not_ready_reason(&mut self, name: &str) -> Result<Option<String>> {
+        let read = |group: DescribedGroup<'_>| group.error_message.map(String::from);
+        self.retry(|admin| {
+            let to = only(admin.coordinators_of(&[name.into()])?)?;
+            only(admin.read_streams_groups(to, vec![name], read)?)
+        })
+    }
+
     fn read_streams_groups<T>(
         &mut self,
         to: To,

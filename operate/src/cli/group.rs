@@ -189,6 +189,9 @@ fn describe(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
     let mut value = json!(group);
     (value["lag"], value["offsets"]) = (json!(lag), json!(offsets));
     if group.protocol == STREAMS {
+        let reason = admin.not_ready_reason(name)?;
+        text[0].extend(reason.as_ref().map(|why| format!("\nIt is not ready. {}", printable(why))));
+        value["not_ready_reason"] = json!(reason);
         let tasks = admin.tasks(name)?;
         value["tasks"] = json!(tasks);
         let has_any = !tasks.is_empty();

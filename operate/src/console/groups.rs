@@ -121,6 +121,10 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
     let unknown = Vec::from_iter(rows.iter().filter(|it| it.1.is_none()).map(|it| it.0.clone()));
     let ends = visit.admin.offsets(&unknown, OffsetSpec::Latest).unwrap_or_default();
     let is_share = group.protocol == SHARE;
+    let not_ready = match group.protocol == STREAMS {
+        true => visit.admin.not_ready_reason(name)?,
+        false => None,
+    };
     let in_flight =
         lags.iter().filter_map(|it| it.window.as_ref()?.in_flight).reduce(i64::saturating_add);
     let blocked =
@@ -132,6 +136,7 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
     let content = html! {
         @if request.field("reset") == "done" { (note("ok", "The offsets are reset.", "The consumers can start again.")) }
         #live {
+            @if let Some(why) = &not_ready { (note("warn", "The group is not ready.", why)) }
             @for (id, record) in blocked.take(SUMMARY_ROWS) {
                 (note("bad", &format!("Offset {} holds {id} back:", record.offset), format!("{}.", record.state)))
             }
