@@ -8,6 +8,7 @@ pub mod drain;
 pub mod execute;
 pub mod layout;
 pub mod observe;
+pub(crate) mod orders;
 pub mod plan;
 mod scales;
 #[cfg(test)]

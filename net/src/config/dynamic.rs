@@ -6,7 +6,7 @@
 //!
 //! Of a listener's settings only its key store and trust store change, and `security::stores` knows those.
 
-use coordinator::cluster::{CORDONED, Overrides};
+use coordinator::cluster::{CORDONED, DRAINED_ORDERS, Overrides};
 use engine::config::{EngineLimits, Kind, LogOverrides};
 
 use super::connections::{self, ConnectionLimits};
@@ -88,6 +88,13 @@ static ONLY_HERE: &[Setting] = &[
             "With *, this broker gets new partitions only where the others are too few (KIP-1066).",
         )
     },
+    only_here(
+        DRAINED_ORDERS,
+        Values::Text,
+        "",
+        "",
+        "Written by `ringbolt cluster drain`: the replica orders that its `--undo` restores.",
+    ),
     unused("follower.fetch.last.tiered.offset.enable", Values::Flag),
     only_here(
         FOLLOWER_RATE,

@@ -7,6 +7,7 @@ use engine::env::sim::{Random, Stream};
 use super::drain::{self, Blocker};
 use super::execute::{self, ELECTIONS_MAX, STALL_MAX};
 use super::layout::{Broker, Disk, FillMax, Layout, Partition, Replica};
+use super::orders::Orders;
 use super::plan::Plan;
 use super::throttle;
 
@@ -121,6 +122,36 @@ fn a_drain_is_safe_and_the_balancer_keeps_it() {
             assert!(it.replicas[0].broker != 0 || !has_choice, "seed {seed}: {it:?}");
         }
     }
+}
+
+#[test]
+fn two_drains_are_undone_in_any_order() {
+    for seed in 0..200 {
+        let mut first = drawn(seed);
+        first.brokers.values_mut().for_each(|broker| broker.is_cordoned = false);
+        let (mut layout, mut saved) = (first.clone(), Vec::new());
+        for id in [0, 1] {
+            let value = Orders::before_drain(&layout, id, &saved).encode();
+            saved.push(Orders::decode(&value).unwrap());
+            layout = drain::plan(layout, id, false).after;
+        }
+        let [one, other] = if seed % 2 == 0 { [0, 1] } else { [1, 0] };
+        layout = saved[one as usize].plan_undo(layout, one).after;
+        let both = layout.partitions.iter().filter(|it| it.on(0).and(it.on(1)).is_some());
+        assert!(both.clone().all(|it| it.leader != Some(other)), "seed {seed}");
+        assert_eq!(saved[other as usize].plan_undo(layout, other).after, first, "seed {seed}");
+    }
+}
+
+#[test]
+fn the_orders_of_20_000_partitions_fit_into_one_setting() {
+    let (random, mut layout) = (Random::new(1, Stream::Workload, 0), brokers(5));
+    for _ in 0..20_000 {
+        let mut ids = Vec::from_iter(0..5);
+        random.shuffle(&mut ids);
+        add(&mut layout, &ids[..3], 0, 0);
+    }
+    assert!(Orders::before_drain(&layout, 0, &[]).encode().len() <= i16::MAX as usize);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use super::{Connection, Outcome, output};
 use crate::admin::Admin;
 use crate::balance::drain::{self, Blocker};
 use crate::balance::layout::Layout;
+use crate::balance::orders::Orders;
 use crate::balance::{BalanceError, execute, throttle};
 use crate::units;
 
@@ -22,7 +23,7 @@ pub(super) struct Drain {
     /// Also move all its replicas away, to remove it for good; it may be down
     #[arg(long)]
     replicas: bool,
-    /// End the drain: wait until the broker is in sync, and give it a share of the leaders (not the previous ones)
+    /// End the drain: wait until the broker is in sync, and restore the replica orders and the leaders
     #[arg(long, conflicts_with = "replicas")]
     undo: bool,
     /// How long to wait for replicas and voters that are behind, before it fails
@@ -51,6 +52,7 @@ impl Drain {
             )
             .into());
         }
+        let was_drained = !layout.is_open(id);
         let plan = drain::plan(layout, id, self.replicas);
         tell(connection, as_text(&plan))?;
         let blockers = if self.pace.dry_run {
@@ -60,6 +62,7 @@ impl Drain {
                 self.pace.confirm.ask(format!("Move all replicas off broker {id}?"))?;
             }
             if is_up {
+                self.keep_orders(admin, &plan.before, was_drained);
                 drain::mark(admin, id, true)?;
             }
             self.wait_for(admin, |admin, layout| self.advance(admin, layout))?
@@ -81,6 +84,20 @@ impl Drain {
             "broker {id} {is} drained, but NOT safe to stop; run this again, or with --undo"
         )
         .into())
+    }
+
+    /// Saves the replica orders for `--undo`. A drain works without them.
+    fn keep_orders(&self, admin: &mut Admin, layout: &Layout, was_drained: bool) {
+        let id = self.id;
+        if self.replicas {
+            // A broker that cannot keep any may refuse the name.
+            _ = Orders::forget(admin, id);
+        } else if !was_drained && let Err(error) = Orders::save(admin, layout, id) {
+            _ = Orders::forget(admin, id);
+            output::note(format!(
+                "Broker {id} cannot keep the replica orders, so --undo will choose new ones ({error})."
+            ));
+        }
     }
 
     /// Makes the moves that are possible, and returns the blockers that remain.
@@ -121,26 +138,46 @@ impl Drain {
 
     fn undo(&self, connection: &Connection, admin: &mut Admin) -> Outcome {
         let id = self.id;
-        if !self.pace.dry_run {
+        let orders;
+        if self.pace.dry_run {
+            // The broker may still be down.
+            orders = Orders::load(admin, id).unwrap_or_default();
+        } else {
             let blockers = self.wait_for(admin, |_, layout| Ok(drain::arrears(&layout, id)))?;
             if !blockers.is_empty() {
                 return Err(
                     format!("broker {id} stays drained, because{}", listed(&blockers)).into()
                 );
             }
-            drain::mark(admin, id, false)?;
+            orders = Orders::load(admin, id)?;
+            // A controller before 0.3 changes no setting of a broker that has a long one.
+            drain::mark(admin, id, false).or_else(|error| {
+                Orders::forget(admin, id)
+                    .and_then(|()| drain::mark(admin, id, false))
+                    .map_err(|_| error)
+            })?;
             // Kafka responds before the broker has applied the setting.
             let marked = Blocker { why: "the mark is still there".into(), is_lasting: false };
             self.wait_for(admin, |_, now| {
                 Ok(Vec::from_iter((!now.is_open(id)).then(|| marked.clone())))
             })?;
         }
-        let plan = drain::plan_undo(self.pace.layout(admin)?, id);
+        let plan = match &orders {
+            Some(orders) => orders.plan_undo(self.pace.layout(admin)?, id),
+            None => drain::plan_undo(self.pace.layout(admin)?, id),
+        };
         connection.show(&as_json(&plan), as_text(&plan))?;
         if self.pace.dry_run {
             return Ok(());
         }
         self.pace.execute(admin, &plan, false)?;
+        if orders.is_some() {
+            Orders::forget(admin, id)?;
+            let text = format!(
+                "Broker {id} is in use, and its partitions have their former replica orders."
+            );
+            return tell(connection, text);
+        }
         tell(
             connection,
             format!(
