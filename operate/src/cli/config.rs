@@ -1,6 +1,5 @@
 //! `ringbolt config`: the settings that a node would start with, and those of a running cluster.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use net::config::Resolved;
@@ -8,10 +7,12 @@ use net::config::store::StoreConfig;
 use net::limits::sizing::Sizing;
 use net::process;
 
-use super::output::{self, list, progress, table};
+use super::output::{self, progress, table};
 use super::{Connection, Outcome, settings};
-use crate::admin::{Alter, Config, Resource};
+use crate::admin::{Config, Resource};
 use crate::units;
+
+mod change;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -107,12 +108,11 @@ impl Line {
                 configs.retain(|it| !changed || it.source != "default");
                 of.connection.show(&configs, show(&configs))
             }
-            Some(Verb::Set { settings, of }) => of.alter(
-                "Set",
-                settings.iter().map(|(name, value)| (&**name, Some(&**value))).collect(),
-            ),
+            Some(Verb::Set { settings, of }) => {
+                change::set(&of, settings.iter().map(|(name, value)| (&**name, &**value)).collect())
+            }
             Some(Verb::Unset { names, of }) => {
-                of.alter("Unset", names.iter().map(|name| (&**name, None)).collect())
+                change::unset(&of, names.iter().map(String::as_str).collect())
             }
         }
     }
@@ -161,20 +161,6 @@ impl Subject {
             .or(self.loggers.map(Resource::Loggers))
             .unwrap_or(Resource::Cluster)
     }
-
-    fn alter(&self, done: &str, values: BTreeMap<&str, Option<&str>>) -> Outcome {
-        let (mut admin, resource) = (self.connection.admin()?, self.resource());
-        let changes = Vec::from_iter(
-            values.iter().map(|(name, value)| (*name, value.map_or(Alter::Delete, Alter::Set))),
-        );
-        progress("Changing settings", |_| admin.alter_configs(&resource, &changes))?;
-        // A value may be a secret.
-        let names = Vec::from_iter(values.keys());
-        self.connection.show(
-            &serde_json::json!({ "changed": names }),
-            format!("{done} {} for {resource}.", list(&names)),
-        )
-    }
 }
 
 /// Reads `NAME=VALUE`.
@@ -204,7 +190,7 @@ pub(super) fn value<'c>(configs: &'c [Config], name: &str) -> Option<&'c str> {
 }
 
 /// A value, followed by its meaning if it is a large time or size.
-pub(super) fn explained(name: &str, value: &str) -> String {
+pub(crate) fn explained(name: &str, value: &str) -> String {
     match value.parse().ok().filter(|it| (1024..i64::MAX as u64).contains(it)) {
         Some(ms) if name.ends_with(".ms") => {
             format!("{value} ({})", units::duration(Duration::from_millis(ms)))
