@@ -1,6 +1,7 @@
 //! The flags of every command that talks to a cluster.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -61,6 +62,27 @@ impl Connection {
     /// Whether a flag or a variable names a cluster.
     pub(super) fn names_cluster(&self) -> bool {
         self.bootstrap_server.is_some() || self.command_config.is_some()
+    }
+
+    /// Whether a flag names one.
+    pub(super) fn has_flag(&self) -> bool {
+        let variable = std::env::var_os;
+        self.bootstrap_server.clone().map(Into::into) != variable("RINGBOLT_BOOTSTRAP_SERVER")
+            || self.command_config.clone().map(Into::into) != variable("RINGBOLT_COMMAND_CONFIG")
+    }
+
+    /// The file of `--command-config`.
+    pub(super) fn file(&self) -> Option<&Path> {
+        self.command_config.as_deref()
+    }
+
+    /// The flags by which another command reaches the same cluster.
+    pub(super) fn arguments(&self) -> Vec<OsString> {
+        let timeout = format!("{}ms", self.request_timeout.as_millis());
+        let mut words = vec!["--request-timeout".into(), timeout.into()];
+        words.extend(self.bootstrap_server.iter().flat_map(|it| ["-b".into(), it.into()]));
+        words.extend(self.file().into_iter().flat_map(|it| ["--command-config".into(), it.into()]));
+        words
     }
 
     /// Prints `value` as JSON, or `text` for people.

@@ -4,15 +4,19 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use security::Connector;
+use serde_json::json;
 
 use super::settings::Flags;
-use super::{Outcome, output};
+use super::{Connection, Outcome, output};
+use crate::admin::{To, check};
 use net::client::{Client, ClientError};
 use net::wire::ErrorCode;
 use net::wire::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, RequestPartition, RequestTopic,
 };
 use net::wire::quorum_change::{NewVoter, QuorumChangeRequest};
+
+mod rebuild;
 
 /// How long a controller may take to accept a connection, and to describe itself.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -90,10 +94,12 @@ pub(super) struct Line {
 
 #[derive(clap::Subcommand, Debug)]
 enum Verb {
-    /// Show the controllers and their progress.
+    /// Show the controllers and their progress: with --config as they see it, with -b as a broker does.
     Status {
         #[command(flatten)]
         flags: Flags,
+        #[command(flatten)]
+        connection: Connection,
     },
     /// Add running controllers as voters. Add two at once, or replace one, so that the number of
     /// voters stays odd. If the command fails, it can be repeated.
@@ -115,28 +121,75 @@ enum Verb {
         #[command(flatten)]
         flags: Flags,
     },
+    /// After a majority of the controllers' disks is lost, make this stopped controller the only voter.
+    /// It says first what may be lost.
+    Rebuild(rebuild::Rebuild),
 }
 
 impl Line {
     pub(super) fn run(self) -> Outcome {
         let (flags, add, remove) = match self.verb {
-            Verb::Status { flags } => (flags, Vec::new(), Vec::new()),
+            Verb::Status { flags, connection } => return status(&flags, &connection),
+            Verb::Rebuild(rebuild) => return rebuild.run(),
             Verb::Add { endpoints, remove, flags } => (flags, endpoints, remove),
             Verb::Remove { ids, flags } => (flags, Vec::new(), ids),
         };
-        let config = flags.of_any_node()?.config;
-        let cluster = config.cluster.ok_or(
-            "these settings (see --config) name no controllers that others can reach: a broker that is \
-             alone lets others in when it has cluster.id, controller.quorum.voters and a listener named \
-             in controller.listener.names (see docs/operations.md)",
-        )?;
-        let voters = Vec::from_iter(cluster.voters.into_iter().map(|(_, endpoint)| endpoint));
-        let way = &Connector::load(&config.security.to_controllers)?;
-        if !add.is_empty() || !remove.is_empty() {
-            output::progress("Changing the voters", |_| change(way, &voters, &add, &remove))?;
-        }
-        output::say(show(&leaders_view(way, &voters)?))
+        let (way, voters) = controllers(&flags)?;
+        output::progress("Changing the voters", |_| change(&way, &voters, &add, &remove))?;
+        output::say(show(&leaders_view(&way, &voters)?))
     }
+}
+
+/// The way to the controllers that a node's settings name, and their addresses.
+fn controllers(flags: &Flags) -> Outcome<(Connector, Vec<String>)> {
+    let config = flags.of_any_node()?.config;
+    let cluster = config.cluster.ok_or(
+        "these settings (see --config) name no controllers that others can reach: a broker that is \
+         alone lets others in when it has cluster.id, controller.quorum.voters and a listener named \
+         in controller.listener.names (see docs/operations.md)",
+    )?;
+    let voters = Vec::from_iter(cluster.voters.into_iter().map(|(_, endpoint)| endpoint));
+    Ok((Connector::load(&config.security.to_controllers)?, voters))
+}
+
+fn status(flags: &Flags, connection: &Connection) -> Outcome {
+    // A variable must not keep the command from the controllers, which answer when no broker does.
+    let view = match controllers(flags) {
+        _ if connection.has_flag() && flags.config.is_none() => brokers_view(connection)?,
+        Err(_) if connection.names_cluster() && flags.config.is_none() => brokers_view(connection)?,
+        found => found.and_then(|(way, voters)| Ok(leaders_view(&way, &voters)?))?,
+    };
+    let known = |number: i64| (number >= 0).then_some(number);
+    let members = view.members.iter().map(|it| {
+        json!({
+            "id": it.id, "address": it.endpoint, "votes": it.votes, "log_end": known(it.end),
+            "heard_at_ms": known(it.heard),
+        })
+    });
+    let value = json!({
+        "leader": known(view.leader.into()), "term": view.term, "committed": view.committed,
+        "members": Vec::from_iter(members),
+    });
+    connection.show(&value, show(&view))
+}
+
+fn brokers_view(connection: &Connection) -> Outcome<View> {
+    let admin = &mut connection.admin()?;
+    let has_leader = admin.quorum()?.leader.is_some();
+    let view = with_request(|request| {
+        admin.call_once(To::Controller, request, |response| {
+            check(response.error_code, response.error_message.as_deref())?;
+            Ok(read("a broker", &response))
+        })
+    })?;
+    Ok(if has_leader { view } else { View { leader: -1, ..view } })
+}
+
+fn with_request<T>(call: impl FnOnce(&DescribeQuorumRequest<'_>) -> T) -> T {
+    let partitions = [RequestPartition { partition_index: 0 }];
+    let topics =
+        [RequestTopic { topic_name: "__cluster_metadata", partitions: (&partitions).into() }];
+    call(&DescribeQuorumRequest { topics: (&topics).into() })
 }
 
 /// The leader's view or, without a leader, that of the first controller to respond.
@@ -172,15 +225,13 @@ fn leaders_view(way: &Connector, voters: &[String]) -> Result<View, QuorumToolEr
 
 fn view(way: &Connector, endpoint: &str) -> Result<View, ClientError> {
     let mut client = Client::connect_over(way, endpoint, "ringbolt-quorum", ANSWER_MAX)?;
-    let partitions = [RequestPartition { partition_index: 0 }];
-    let topics =
-        [RequestTopic { topic_name: "__cluster_metadata", partitions: (&partitions).into() }];
-    let request = DescribeQuorumRequest { topics: (&topics).into() };
-    let response = client.call_in(&request, 2)?;
-    if response.error_code == ErrorCode::ClusterAuthorizationFailed {
-        return Err(ClientError::Login("this principal may not describe the cluster".into()));
-    }
-    Ok(read(endpoint, &response))
+    with_request(|request| {
+        let response = client.call_in(request, 2)?;
+        if response.error_code == ErrorCode::ClusterAuthorizationFailed {
+            return Err(ClientError::Login("this principal may not describe the cluster".into()));
+        }
+        Ok(read(endpoint, &response))
+    })
 }
 
 fn read(endpoint: &str, response: &DescribeQuorumResponse<'_>) -> View {
@@ -235,11 +286,11 @@ fn change(
     let request = QuorumChangeRequest { add: (&add[..]).into(), remove: remove.into() };
     for _ in 0..LEADERS_MAX {
         let view = leaders_view(way, voters)?;
-        let leader = view.members.iter().find(|it| it.id == view.leader && it.heard >= 0);
-        let Some(endpoint) = leader.and_then(|leader| leader.endpoint.clone()) else {
+        if !view.members.iter().any(|it| it.id == view.leader && it.heard >= 0) {
             std::thread::sleep(PAUSE);
             continue;
-        };
+        }
+        let endpoint = view.endpoint;
         let mut client = Client::connect_over(way, &endpoint, "ringbolt-quorum", ANSWER_MAX)
             .map_err(|error| QuorumToolError::Unreached(format!("{endpoint}: {error}")))?;
         let patient = client.set_timeout(Some(CHANGE_MAX)).map_err(ClientError::from);

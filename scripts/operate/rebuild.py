@@ -1,0 +1,90 @@
+#!/usr/bin/env python3
+"""`ringbolt quorum rebuild` on a controller whose log is behind, while the brokers have all records.
+
+    RINGBOLT=target/debug/ringbolt scripts/operate/rebuild.py
+
+procedures.py has the manual's case, in which two whole nodes are lost.
+"""
+
+import shutil
+
+import mirrors as m
+from mirrors import ok
+from nodes import Cluster, Node, run, until
+
+
+def numbers(cluster: Cluster, topic: str) -> list[int]:
+    return [int(line) for line in cluster.run("consume", topic).split()]
+
+
+def write(cluster: Cluster, first: int, last: int) -> None:
+    producer = m.ck.Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, **m.QUIET})
+    errors: list[object] = []
+    for number in range(first, last + 1):
+        producer.produce("hits", str(number), on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(90) == 0 and not any(errors), errors
+
+
+def has_ended(node: Node, reason: str) -> None:
+    assert node.process.wait(90) == 1 and reason in node.log.read_text(), node.log.read_text()
+
+
+def main() -> None:
+    cluster = Cluster(6, {"min.insync.replicas": 2, "broker.session.timeout.ms": 3000})
+    controllers, brokers = cluster.nodes[:3], cluster.nodes[3:]
+    for node in controllers:
+        node.settings |= {"process.roles": "controller", "listeners": f"CONTROLLER://{node.controller}"}
+        del node.settings["inter.broker.listener.name"]
+    cluster.env["RINGBOLT_BOOTSTRAP_SERVER"] = cluster.bootstrap = ",".join(node.address for node in brokers)
+    survivor, rebuild = controllers[2], ["quorum", "rebuild", "--config", controllers[2].config]
+    with cluster:
+        cluster.run("topic", "create", "hits", "-p", 1, "-r", 3)
+        cluster.run("cluster", "move", "hits", 0, "--to", "4,5,6", "--yes")
+        write(cluster, 1, 100)
+        assert "stop this node first" in run(*rebuild, "--yes", code=1)
+        until(lambda: len({it["log_end"] for it in cluster.json("quorum", "status", "--config", survivor.config)["members"]}) == 1)
+        survivor.stop()
+        assert "runs at" in run(*rebuild, "--yes", code=1)
+        ok("a rebuild is refused on a running node, and beside a running controller")
+
+        # The survivor still takes broker 4 for the leader, and for complete.
+        brokers[0].stop()
+        write(cluster, 101, 200)
+        cluster.run("topic", "create", "unknown", "-p", 1, "-r", 2)
+        cluster.run("produce", "unknown", input="only on the brokers\n")
+        for node in controllers[:2]:
+            node.kill()
+        brokers[1].kill()
+        told = run(*rebuild, "--dry-run")
+        assert "1 topic with 1 partition" in told and "The voters 1,2 are given up" in told, told
+        assert "confirm with --yes" in run(*rebuild, code=1)
+        assert "only voter now" in run(*rebuild, "--yes")
+        assert "only voter already" in run(*rebuild, "--yes", code=1)
+        survivor.start()
+        has_ended(brokers[2], "the quorum was rebuilt while this broker ran")
+        ok("a broker that ran during the rebuild ends")
+
+        for node in brokers:
+            node.start()
+        until(lambda: numbers(cluster, "hits"), "a leader")
+        write(cluster, 201, 300)
+        assert numbers(cluster, "hits") == list(range(1, 301))
+        kept = [file for node in brokers for file in node.dirs[0].rglob("*.log") if b"only on the brokers" in file.read_bytes()]
+        assert len(kept) == 2, kept
+        ok("the longest log leads although the ISR was out of date, and the files of a lost topic stay")
+
+        for node in controllers[:2]:
+            node.start(wait=False)
+        for node in controllers[:2]:
+            has_ended(node, "has rebuilt the quorum without it")
+            shutil.rmtree(node.dirs[0])
+            node.start()
+        run("quorum", "add", *(node.controller for node in controllers[:2]), "--config", survivor.config)
+        until(lambda: cluster.run("cluster", "status", "--check"), "a healthy cluster")
+        survivor.kill()
+        until(lambda: cluster.run("topic", "create", "later", "--if-not-exists"), "a new active controller")
+        assert numbers(cluster, "hits") == list(range(1, 301))
+        ok("the lost controllers end with their old directories, and vote with new ones")
+
+
+main()
