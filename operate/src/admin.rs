@@ -24,6 +24,7 @@ mod health;
 mod lifecycle;
 mod links;
 mod offsets;
+pub(crate) mod principals;
 mod produce;
 mod replicas;
 mod share_groups;

@@ -23,6 +23,7 @@ use view::Page;
 pub mod access;
 mod brokers;
 mod charts;
+mod cluster_traffic;
 mod configs;
 mod consumers;
 mod groups;
@@ -31,6 +32,7 @@ mod links;
 mod messages;
 mod overview;
 mod payload;
+mod principals;
 mod produce;
 mod reset;
 mod runbook;
@@ -61,6 +63,7 @@ pub struct Console {
     hosts: Vec<String>,
     started: Instant,
     traffic: Arc<Mutex<traffic::Traffic>>,
+    cluster_traffic: Arc<Mutex<cluster_traffic::ClusterTraffic>>,
     turns: turns::Turns,
 }
 
@@ -94,6 +97,7 @@ impl Console {
             hosts,
             started,
             traffic: traffic::record(node, started),
+            cluster_traffic: cluster_traffic::record(node, started),
             turns: turns::Turns::default(),
         })
     }
@@ -146,6 +150,9 @@ impl Console {
             "/groups/members" => groups::members,
             "/groups/reset" => reset::preview,
             "/links" => links::page,
+            "/access" => principals::acls,
+            "/access/users" => principals::users,
+            "/access/quotas" => principals::quotas,
             _ => return Ok(self.refuse(request, 404, "No such page", "Choose one above.")),
         };
         let mut visit = self.admit(request)?;

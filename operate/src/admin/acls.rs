@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use coordinator::cluster::acl::{Operation, PatternType, Permission, ResourceType};
 use net::wire::alter_acls::{AclCreation, AclFilter, CreateAclsRequest, DeleteAclsRequest};
 
 use super::{Admin, Result, To, check};
@@ -19,6 +20,26 @@ pub struct Rule {
     pub host: String,
     pub operation: i8,
     pub permission: i8,
+}
+
+impl Rule {
+    /// Its principal, permission, operation, type of resource, name, pattern and host.
+    pub fn words(&self) -> [String; 7] {
+        [
+            self.principal.clone(),
+            name(Permission::of_code(self.permission)),
+            name(Operation::of_code(self.operation)),
+            name(ResourceType::of_code(self.resource_type)),
+            self.name.clone(),
+            name(PatternType::of_code(self.pattern)),
+            self.host.clone(),
+        ]
+    }
+}
+
+/// The word for an operation, a permission or a type.
+pub fn name(known: Option<impl std::fmt::Debug>) -> String {
+    known.map_or("Unknown".into(), |it| format!("{it:?}"))
 }
 
 /// The rules that match any of the filters.

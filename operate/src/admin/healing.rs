@@ -224,6 +224,16 @@ impl Admin {
         })
     }
 
+    /// The bytes that producers have sent to a broker and that consumers have got from it, since its start. `None` before 0.3.
+    pub(crate) fn client_bytes(&mut self, broker: i32) -> Result<Option<[u64; 2]>> {
+        let mut request = DescribeHealthRequest::default();
+        request.damaged_max = 0;
+        self.call_extension(To::Broker(broker), &request, |it| {
+            check(it.error_code, None)?;
+            Ok((it.produced_bytes >= 0).then(|| [it.produced_bytes, it.fetched_bytes].map(count)))
+        })
+    }
+
     /// The shard that owns each partition of a topic on its leader, by the partition's index. A leader that does not
     /// tell has none: it is an earlier release, or the user may not describe the cluster.
     pub fn leading_shards(&mut self, topic: &Topic) -> BTreeMap<i32, u32> {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::output::{Confirm, list, progress, table};
 use super::{Connection, Outcome};
 use crate::admin::Admin;
-use crate::admin::acls::{self, ANY, Rule};
+use crate::admin::acls::{self, ANY, Rule, name};
 use crate::units::plural;
 
 /// The pattern type that matches every rule that applies to a name.
@@ -97,10 +97,6 @@ fn operation(text: &str) -> Result<Operation, String> {
     found.ok_or_else(|| format!("expected one of {}", list(all().map(Some).map(name))))
 }
 
-fn name(known: Option<impl std::fmt::Debug>) -> String {
-    known.map_or("Unknown".into(), |it| format!("{it:?}"))
-}
-
 impl Line {
     pub(super) fn run(self) -> Outcome {
         let admin = &mut self.connection.admin()?;
@@ -162,7 +158,7 @@ impl Rules {
             if operations.is_empty() && (self.producer || self.consumer) {
                 return Err(format!(
                     "this role has no operation on a {}: use --operation",
-                    self::name(kind)
+                    acls::name(kind)
                 )
                 .into());
             }
@@ -209,17 +205,7 @@ fn add(admin: &mut Admin, filters: &[AclFilter<'_>]) -> Outcome<BTreeSet<Rule>> 
 
 fn show(rules: &BTreeSet<Rule>) -> (Vec<Value>, String) {
     let heads = ["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN", "HOST"];
-    let rows = rules.iter().map(|it| {
-        [
-            it.principal.clone(),
-            name(Permission::of_code(it.permission)),
-            name(Operation::of_code(it.operation)),
-            name(ResourceType::of_code(it.resource_type)),
-            it.name.clone(),
-            name(PatternType::of_code(it.pattern)),
-            it.host.clone(),
-        ]
-    });
+    let rows = rules.iter().map(Rule::words);
     let value = |row: [String; 7]| {
         heads.iter().zip(row).map(|(head, cell)| (head.to_lowercase(), json!(cell))).collect()
     };

@@ -2,18 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use net::wire::client_quotas::{
-    AlterClientQuotasRequest, Alteration, DescribeClientQuotasRequest, EntityPart, QuotaOp,
-};
+use net::wire::client_quotas::{AlterClientQuotasRequest, Alteration, EntityPart, QuotaOp};
 use net::wire::message::Float;
 use serde_json::json;
 
 use super::output::{list, progress, table};
 use super::{Connection, Outcome, config};
+use crate::admin::principals::{self, DEFAULT_ENTITY};
 use crate::admin::{To, check};
-
-/// The name that stands for Kafka's default entity.
-const DEFAULT: &str = "*";
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Each broker applies a quota by itself. Rates are per second.
@@ -88,7 +84,7 @@ impl Line {
         let parts = Vec::from_iter(parts.into_iter().filter_map(|(entity_type, name)| {
             Some(EntityPart {
                 entity_type,
-                entity_name: Some(name.as_deref()?).filter(|it| *it != DEFAULT),
+                entity_name: Some(name.as_deref()?).filter(|it| *it != DEFAULT_ENTITY),
             })
         }));
         let text =
@@ -114,28 +110,16 @@ impl Line {
 }
 
 fn label(part: &EntityPart<'_>) -> String {
-    format!("{}={}", part.entity_type, part.entity_name.unwrap_or(DEFAULT))
+    format!("{}={}", part.entity_type, part.entity_name.unwrap_or(DEFAULT_ENTITY))
 }
 
 fn list_all(connection: &Connection) -> Outcome {
-    let mut all = BTreeMap::new();
-    connection.admin()?.call(To::Any, &DescribeClientQuotasRequest::default(), |response| {
-        for entry in response.entries.iter().flatten() {
-            let entity =
-                BTreeMap::from_iter(entry.entity.iter().map(|it| (it.entity_type, it.entity_name)));
-            for it in &entry.values {
-                let row = [
-                    list(entry.entity.iter().map(|it| label(&it))),
-                    it.key.into(),
-                    config::explained(it.key, &it.value.0.to_string()),
-                ];
-                all.insert(row, json!({ "entity": entity, "name": it.key, "value": it.value.0 }));
-            }
-        }
-        check(response.error_code, response.error_message.as_deref())
-    })?;
-    connection.show(
-        &Vec::from_iter(all.values()),
-        table(["ENTITY", "QUOTA", "VALUE"], all.keys().cloned()),
-    )
+    let all = principals::quotas(&mut connection.admin()?)?;
+    let values = all.iter().map(|it| {
+        json!({ "entity": BTreeMap::from_iter(it.entity.clone()), "name": it.name, "value": it.value })
+    });
+    let rows = all.iter().map(|it| {
+        [it.label(), it.name.clone(), config::explained(&it.name, &it.value.to_string())]
+    });
+    connection.show(&Vec::from_iter(values), table(["ENTITY", "QUOTA", "VALUE"], rows))
 }

@@ -2,15 +2,13 @@
 
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
-use clap::ValueEnum as _;
-use net::wire::scram_credentials::{
-    AlterUserScramCredentialsRequest, Deletion, DescribeUserScramCredentialsRequest, Upsertion,
-};
+use net::wire::scram_credentials::{AlterUserScramCredentialsRequest, Deletion, Upsertion};
 use security::scram::{Credential, Hash, ITERATIONS_MAX, ITERATIONS_MIN};
 use serde_json::json;
 
 use super::output::{Confirm, list, progress, table};
 use super::{Connection, Outcome};
+use crate::admin::principals::{self, credentials};
 use crate::admin::{self, Admin, To, check};
 
 /// Longest password, in bytes.
@@ -59,11 +57,6 @@ enum Mechanism {
     Sha512 = 2,
 }
 
-fn name(code: i8) -> String {
-    let known = Mechanism::value_variants().iter().find(|it| **it as i8 == code);
-    known.and_then(Mechanism::to_possible_value).map_or(code.to_string(), |it| it.get_name().into())
-}
-
 impl Line {
     // A request may name a user only once, so each mechanism has its own.
     pub(super) fn run(self) -> Outcome {
@@ -73,8 +66,10 @@ impl Line {
                 let all = credentials(admin)?;
                 let values = all
                     .iter()
-                    .map(|it| json!({ "user": it.0, "mechanism": name(it.1), "iterations": it.2 }));
-                let rows = all.iter().map(|it| [it.0.clone(), name(it.1), it.2.to_string()]);
+                    .map(|it| json!({ "user": it.user, "mechanism": it.mechanism, "iterations": it.iterations }));
+                let rows = all
+                    .iter()
+                    .map(|it| [it.user.clone(), it.mechanism.into(), it.iterations.to_string()]);
                 connection.show(
                     &Vec::from_iter(values),
                     table(["USER", "MECHANISM", ">ITERATIONS"], rows),
@@ -96,7 +91,7 @@ impl Line {
                         salted_password,
                     };
                     alter(admin, &[], &[new])?;
-                    names.push(name(one as i8));
+                    names.push(principals::mechanism(one as i8));
                 }
                 connection.show(
                     &json!({ "user": user, "mechanisms": names }),
@@ -104,35 +99,19 @@ impl Line {
                 )
             }
             Verb::Delete { user, confirm } => {
-                let own = Vec::from_iter(credentials(admin)?.into_iter().filter(|it| it.0 == user));
+                let own =
+                    Vec::from_iter(credentials(admin)?.into_iter().filter(|it| it.user == user));
                 if own.is_empty() {
                     return Err(format!("there is no user {user}: see `ringbolt user list`").into());
                 }
                 confirm.ask(format!("Delete the user {user}?"))?;
                 own.iter().try_for_each(|it| {
-                    alter(admin, &[Deletion { name: &user, mechanism: it.1 }], &[])
+                    alter(admin, &[Deletion { name: &user, mechanism: it.code }], &[])
                 })?;
                 connection.show(&json!({ "deleted": [user] }), format!("Deleted {user}."))
             }
         }
     }
-}
-
-/// The user, mechanism and iterations of every credential.
-fn credentials(admin: &mut Admin) -> admin::Result<Vec<(String, i8, i32)>> {
-    admin.call(To::Any, &DescribeUserScramCredentialsRequest { users: None }, |response| {
-        check(response.error_code, response.error_message.as_deref())?;
-        let mut all = Vec::new();
-        for one in &response.results {
-            all.extend(
-                one.credential_infos
-                    .iter()
-                    .map(|it| (one.user.into(), it.mechanism, it.iterations)),
-            );
-        }
-        all.sort();
-        Ok(all)
-    })
 }
 
 fn alter(admin: &mut Admin, old: &[Deletion<'_>], new: &[Upsertion<'_>]) -> admin::Result<()> {

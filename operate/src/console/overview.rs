@@ -1,4 +1,4 @@
-//! The first page: the findings, the cluster in figures, and this broker's traffic.
+//! The first page: the findings, the cluster in figures, and the traffic of the cluster and of this broker.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -37,6 +37,11 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
             console.node.config.node_id.0,
         )
     };
+    // The sampler has the node's rights. The visitor needs those to ask a broker for the same counts.
+    let cluster_traffic = healing
+        .values()
+        .any(Result::is_ok)
+        .then(|| console.cluster_traffic.lock().unwrap_or_else(PoisonError::into_inner).draw());
     let body = html! {
         #live {
             .title { h1 { "Overview" } small { "cluster " (snapshot.cluster.id) " · Ringbolt " (crate::version::LONG) } }
@@ -55,6 +60,7 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
                 (tile("Stored", "", known(stored.map(units::bytes))))
             }
             (tiers(TierBytes::sum(&healing, None)))
+            @if let Some(charts) = cluster_traffic { (charts) }
             .columns.halves {
                 section { h2 { "Brokers" small { a href="/brokers" { "Disks and quorum" } } } (brokers::summary(&snapshot)) }
                 section { h2 { "Groups with most lag" small { a href="/groups" { "All groups" } } } (groups::summary(visit)) }

@@ -10,12 +10,13 @@ use crate::http::Request;
 const ROWS_MAX: usize = 100;
 
 /// Name, path, and the key that follows `g`.
-const SECTIONS: [(&str, &str, char); 6] = [
+const SECTIONS: [(&str, &str, char); 7] = [
     ("Overview", "/", 'o'),
     ("Brokers", "/brokers", 'b'),
     ("Topics", "/topics", 't'),
     ("Groups", "/groups", 'g'),
     ("Links", "/links", 'l'),
+    ("Access", "/access", 'a'),
     ("Runbook", "/runbook", 'r'),
 ];
 
