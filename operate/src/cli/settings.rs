@@ -1,5 +1,6 @@
 //! The settings of a node: from flags, variables and the file of `--config`, and as text.
 
+use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
@@ -141,6 +142,18 @@ impl Flags {
                 .map(|it| (flag, it.0, it.1.into()))
                 .collect(),
         )
+    }
+
+    /// The flags by which another command gets the same settings.
+    pub(super) fn arguments(&self) -> Vec<OsString> {
+        let mut words =
+            Vec::from_iter(self.config.iter().flat_map(|it| ["--config".into(), it.into()]));
+        for (flag, _, value) in self.clone().settings() {
+            words.push(flag.into());
+            words.extend((flag != "--kafka-variables").then(|| value.into()));
+        }
+        words.extend(self.dev.then(|| "--dev".into()));
+        words
     }
 
     /// Each flag with the setting that it stands for.
