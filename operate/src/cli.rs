@@ -12,11 +12,13 @@ mod settings;
 mod acl;
 mod balance;
 mod bench;
+mod bug_report;
 mod check;
 mod clean_bucket;
 mod cluster;
 pub(crate) mod config;
 mod consume;
+mod decoding;
 mod drain;
 mod group;
 mod incidents;
@@ -90,12 +92,14 @@ enum Command {
     User(user::Line),
     /// Compare the latencies of acks 0, 1 and all.
     Bench(bench::Line),
-    /// Show or change the metadata quorum, through the controllers named in the settings.
+    /// Show, change or rebuild the metadata quorum.
     Quorum(quorum::Line),
     /// List, verify and dump the files of a stopped broker.
     Log(log::Line),
     /// Examine the settings, this machine and its drives, and say what to change. A danger gives exit code 1.
     Check(check::Line),
+    /// Write versions, status, settings, metrics, the recent log and the machine's check into one file.
+    BugReport(bug_report::Line),
     /// Print a shell's completion script, as for `source <(ringbolt completion bash)`.
     Completion {
         /// The shell
@@ -116,6 +120,9 @@ pub fn command() -> clap::Command {
 /// Runs the process's command line. The exit code is 1 after a failure, and 2 after a wrong line.
 pub fn main() -> ExitCode {
     let mut words = incidents::arguments();
+    if let Some(code) = crate::schemas::worker::serve_if_asked(&words) {
+        return code;
+    }
     // Kafka's tools take these flags first, and so does a shell's alias.
     let leading = ["-b", "--bootstrap-server", "--command-config", "--request-timeout", "--format"];
     let flags =
@@ -147,6 +154,7 @@ pub fn main() -> ExitCode {
         Command::Quorum(line) => line.run(),
         Command::Log(line) => line.run(),
         Command::Check(line) => line.run(),
+        Command::BugReport(line) => line.run(),
     };
     let Err(error) = outcome else { return ExitCode::SUCCESS };
     if let Some(Exit(code)) = error.downcast_ref() {

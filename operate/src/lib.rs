@@ -12,6 +12,7 @@
 //! | [`balance`] | a pure planner, and the executor of its plans |
 //! | [`link`] | the threads that copy topics' settings, offsets and ACLs from another cluster, and promote mirrors |
 //! | `saved_offsets` | the thread that keeps the groups' offsets of tiered topics in the bucket |
+//! | `schemas` | the decoder of records whose schema is in a registry |
 //! | [`inspect`] | a reader of a stopped broker's files |
 //! | [`check`] | the examination of a machine and its settings |
 //!
@@ -30,6 +31,7 @@ pub mod markdown;
 pub mod metrics;
 pub mod node;
 mod saved_offsets;
+mod schemas;
 pub mod systemd;
 pub mod units;
 pub mod version;

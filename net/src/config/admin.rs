@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::BrokerConfig;
+use security::ureq::http::Uri;
+
 use super::settings::{self, Apply, Setting, Values, row};
+use super::{BrokerConfig, Shown};
 
 /// The name of an admin listener with TLS among the listeners, as in `listener.name.https.ssl.*`.
 pub const HTTPS_LISTENER: &str = "HTTPS";
@@ -207,4 +209,46 @@ pub(super) const FILL: Setting = row(
     "percent",
     "The balancer fills no disk beyond this.",
     Apply::Number(|config, n| config.balance.fill_percent_max = n as u8),
+);
+
+/// `schema.registry.url` and `schema.registry.config` among [resolved](super::Resolved::shown) settings.
+#[doc(hidden)]
+pub fn schema_registry(settings: &[Shown]) -> (Option<String>, Option<PathBuf>) {
+    let text = |row: Setting| {
+        Some(row.value_in(settings, |text| Ok(text.to_owned()))).filter(|text| !text.is_empty())
+    };
+    (text(REGISTRY), text(REGISTRY_CLIENT).map(PathBuf::from))
+}
+
+/// The addresses of one schema registry, which have commas between them.
+#[doc(hidden)]
+pub fn registry_urls(text: &str) -> Result<Vec<Uri>, String> {
+    let parse = |url: &str| match url.trim().parse::<Uri>() {
+        _ if url.contains('@') => {
+            Err("a login belongs in basic.auth.user.info, not in the address".into())
+        }
+        Ok(uri) if matches!(uri.scheme_str(), Some("http" | "https")) && uri.query().is_none() => {
+            Ok(uri)
+        }
+        _ => Err(format!("`{url}` is not http://HOST:PORT or https://HOST:PORT")),
+    };
+    text.split(',').map(parse).collect()
+}
+
+pub(super) const REGISTRY: Setting = row(
+    "schema.registry.url",
+    Values::Text,
+    "",
+    "",
+    "The schema registry through which the console decodes Avro, Protobuf and JSON Schema; empty: none.",
+    Apply::Text(|_, text| if text.is_empty() { Ok(()) } else { registry_urls(text).map(drop) }),
+);
+
+pub(super) const REGISTRY_CLIENT: Setting = row(
+    "schema.registry.config",
+    Values::Text,
+    "",
+    "",
+    "Client properties with the login and the trust store for that registry.",
+    Apply::Text(|_, _| Ok(())),
 );

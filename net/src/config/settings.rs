@@ -39,6 +39,8 @@ pub static SETTINGS: &[Setting] = &[
     admin::LISTENER,
     admin::CONSOLE,
     admin::CLIENT,
+    admin::REGISTRY,
+    admin::REGISTRY_CLIENT,
     admin::COMPAT,
     admin::BALANCE,
     admin::INTERVAL,
@@ -219,7 +221,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, 10_000),
         "1",
         "partitions",
-        "Default number of partitions for a new topic.",
+        "Partitions of a new topic: the broker's value if it is created on first use, else the controller's.",
         Apply::Number(|config, n| config.topics.num_partitions = n as i32),
     ),
     row(
@@ -523,7 +525,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, i16::MAX as i64),
         "1",
         "replicas",
-        "Default replication factor for a new topic.",
+        "Replicas of a new topic: the broker's value if it is created on first use, else the controller's.",
         Apply::Number(|config, n| config.topics.default_replication_factor = n as i16),
     ),
     row(

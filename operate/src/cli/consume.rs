@@ -12,6 +12,7 @@ use net::process::stop::StopSignals;
 use net::wire::ErrorCode;
 use nix::poll::{PollFd, PollFlags, poll};
 
+use super::decoding::{SchemaFlags, Schemas};
 use super::output::{self, Format};
 use super::{Connection, Outcome, records, topic};
 use crate::admin::{
@@ -63,6 +64,7 @@ Examples:
   ringbolt consume hits --since '2h ago' -f '%d %p@%o %k: %s\n'
   ringbolt consume hits -p 3 --at-group billing -n 1 --format json
   ringbolt consume hits --group billing --follow
+  ringbolt consume orders --schema-registry http://localhost:8081
   ringbolt consume jobs --share-group workers --follow", records::PLACEHOLDERS))]
 pub(super) struct Line {
     /// The topic
@@ -73,6 +75,9 @@ pub(super) struct Line {
     /// Begin at `beginning` (the default), `end`, an offset, or -N: N before each partition's end
     #[arg(short, long, group = "start", allow_negative_numbers = true, value_parser = start)]
     offset: Option<Start>,
+    /// Begin at the beginning, which is the default; Kafka's tool has this flag
+    #[arg(long, group = "start")]
+    from_beginning: bool,
     /// Begin at a time: 2026-12-25T08:30 (UTC unless it has a zone), or "2h ago"
     #[arg(long, group = "start", value_name = "TIME", allow_hyphen_values = true, value_parser = topic::time)]
     since: Option<i64>,
@@ -98,7 +103,11 @@ pub(super) struct Line {
     #[arg(long)]
     read_uncommitted: bool,
     #[command(flatten)]
+    decoding: SchemaFlags,
+    #[command(flatten)]
     connection: Connection,
+    #[arg(skip)]
+    schemas: Option<Box<Schemas>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -117,7 +126,13 @@ fn start(text: &str) -> Result<Start, &'static str> {
 }
 
 impl Line {
-    pub(super) fn run(self) -> Outcome {
+    pub(super) fn run(mut self) -> Outcome {
+        self.schemas = self.decoding.open(&self.connection)?.map(Box::new);
+        self.consume()?;
+        self.schemas.as_deref().map_or(Ok(()), Schemas::finish)
+    }
+
+    fn consume(&self) -> Outcome {
         let admin = &mut self.connection.admin()?;
         if let Some(group) = &self.share_group {
             let topic = topic::find(admin, &self.topic)?;
@@ -335,12 +350,17 @@ impl Line {
     fn print(&self, id: &TopicPartition, records: Vec<Record>) -> Outcome<bool> {
         let mut out = Vec::new();
         for record in records {
-            if self.connection.format == Format::Json {
-                serde_json::to_writer(&mut out, &records::Json::of(id, record))?;
-                out.push(b'\n');
-            } else {
-                records::render(&self.template, id, &record, &mut out)?;
+            match (&self.schemas, self.connection.format) {
+                (None, Format::Json) => {
+                    serde_json::to_writer(&mut out, &records::Json::of(id, record))?
+                }
+                (Some(schemas), Format::Json) => out.extend(schemas.json(id, record)?.bytes()),
+                (None, Format::Table) => records::render(&self.template, id, &record, &mut out)?,
+                (Some(schemas), Format::Table) => {
+                    records::render(&self.template, id, &schemas.replace(id, record)?, &mut out)?;
+                }
             }
+            out.extend((self.connection.format == Format::Json).then_some(b'\n'));
         }
         if io::stdout().is_terminal() {
             let steers = |it: char| it.is_control() && !it.is_ascii_whitespace();

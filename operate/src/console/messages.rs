@@ -10,12 +10,15 @@ use super::search::{self, Hit, RECORDS_MAX};
 use super::view::{self, Page, count, number};
 use super::{Visit, payload};
 use crate::admin::{Error, FetchOptions, OffsetSpec, Record, Result, TopicPartition, only};
+use crate::schemas::{Decoder, Decoding, Registry};
 use crate::units;
 
 /// Most partitions in one search. The link to the next page holds an offset for each.
 const PARTITIONS_MAX: i32 = 256;
 /// After this time a search shows its hits so far, and a link to go on.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
+/// After this time a page decodes no more records.
+const DECODING_TIME: Duration = Duration::from_secs(8);
 /// Most headers of one record on the page.
 const HEADERS_MAX: usize = 32;
 
@@ -138,9 +141,13 @@ pub(super) fn rows(
 ) -> (Vec<Markup>, bool) {
     let name = visit.request.field("name");
     let (mut deadline, mut is_late) = (None, false);
+    let mut decoder = decoder(visit).unwrap_or_else(|why| {
+        errors.push(Error::Invalid(format!("the schema registry: {why}")));
+        None
+    });
     let rows = search::page(left, backwards, |partition, window| {
         let id = TopicPartition::new(name, partition);
-        let hits = read(visit, &id, window, backwards, deadline);
+        let hits = read((visit, &mut decoder), &id, window, backwards, deadline);
         // The first window has no deadline, so every page gets ahead.
         deadline.get_or_insert(Instant::now() + SEARCH_TIME);
         is_late |= matches!(hits, Ok(None));
@@ -149,9 +156,20 @@ pub(super) fn rows(
     (rows, is_late)
 }
 
+/// The decoder of one page, if the node has a registry and the visitor wants no raw format.
+fn decoder(visit: &Visit<'_>) -> std::result::Result<Option<Decoder>, String> {
+    let (url, file) = net::config::admin::schema_registry(&visit.console.node.settings);
+    if url.is_none() && file.is_none() || !visit.request.field("format").is_empty() {
+        return Ok(None);
+    }
+    let mut registry = Registry::new(url.as_deref(), file.as_deref())?;
+    registry.deadline = Some(Instant::now() + DECODING_TIME);
+    Ok(Some(Decoder::new(registry)))
+}
+
 /// The hits in a window, as [`search::page`] wants them; `None`: the time is over.
 fn read(
-    visit: &mut Visit<'_>,
+    (visit, decoder): (&mut Visit<'_>, &mut Option<Decoder>),
     id: &TopicPartition,
     mut window: Range<i64>,
     backwards: bool,
@@ -172,15 +190,25 @@ fn read(
             // Either a quota holds the records back, or compaction has left none.
             return Ok((fetched.end != i64::MAX).then_some(hits));
         }
+        let json = |decoding: Decoding| Some(decoding?.ok()?.json);
         fetched.records.retain(|it| {
             it.offset < window.end
-                && (key.is_empty() || it.key.as_deref() == Some(key.as_bytes()))
-                && (value.is_empty() || it.value.as_ref().is_some_and(|it| contains(it, value)))
+                && (key.is_empty()
+                    || it.key.as_deref() == Some(key.as_bytes())
+                    || decoder
+                        .as_mut()
+                        .and_then(|by| json(by.key(it)))
+                        .is_some_and(|it| is_key(&it, key)))
+                && (value.is_empty()
+                    || it.value.as_ref().is_some_and(|it| contains(it, value))
+                    || decoder
+                        .as_mut()
+                        .and_then(|by| json(by.value(it)))
+                        .is_some_and(|it| it.contains(value)))
         });
-        let hit = |it: &Record| Hit {
-            offset: it.offset,
-            timestamp: it.timestamp,
-            shown: row(id, it, format),
+        let hit = |it: &Record| {
+            let decoded = decoder.as_mut().map(|by| [by.key(it), by.value(it)]).unwrap_or_default();
+            Hit { offset: it.offset, timestamp: it.timestamp, shown: row(id, it, decoded, format) }
         };
         match backwards {
             true => {
@@ -199,27 +227,39 @@ fn contains(bytes: &[u8], text: &str) -> bool {
     bytes.utf8_chunks().any(|chunk| chunk.valid().contains(text))
 }
 
-fn row(id: &TopicPartition, record: &Record, wanted: &str) -> Markup {
-    let line = |bytes: &Option<Vec<u8>>| {
+/// Whether a decoded key is the wanted one. A string needs no quotes.
+fn is_key(json: &str, wanted: &str) -> bool {
+    json == wanted || serde_json::from_str::<String>(json).is_ok_and(|it| it == wanted)
+}
+
+fn row(id: &TopicPartition, record: &Record, decoded: [Decoding; 2], wanted: &str) -> Markup {
+    let line = |bytes: Option<&[u8]>| {
         html! {
             @if let Some(bytes) = bytes { code { (payload::line(bytes, wanted)) } } @else { code.dim { i { "null" } } }
         }
     };
+    let fields = [("Key", &record.key, &decoded[0]), ("Value", &record.value, &decoded[1])];
+    let fields = fields.map(|(name, stored, decoding)| {
+        let json = decoding.iter().flatten().next().map(|it| it.json.as_bytes());
+        (name, stored, decoding, json.or(stored.as_deref()))
+    });
     html! {
         details {
             summary {
                 span { (id.partition) }
                 span { (count(record.offset)) }
                 span.dim { (units::time(record.timestamp).replace(['T', 'Z'], " ")) }
-                (line(&record.key))
-                (line(&record.value))
+                @for (.., shown) in fields { (line(shown)) }
             }
             dl {
-                @for (name, bytes) in [("Key", &record.key), ("Value", &record.value)] {
-                    @if let Some(bytes) = bytes {
+                @for (name, stored, decoding, shown) in fields {
+                    @if let Some((stored, bytes)) = stored.as_ref().zip(shown) {
                         @let format = payload::format(bytes, wanted);
                         dt {
-                            (name) " · " (format) " · " (units::bytes(bytes.len() as u64))
+                            (name) " · "
+                            @if let Some(Ok(it)) = decoding { (it.format) ", schema " (it.id) } @else { (format) }
+                            " · " (units::bytes(stored.len() as u64))
+                            @if let Some(Err(why)) = decoding { " · not decoded: " (why) }
                             @if bytes.len() > payload::SHOWN_BYTES_MAX { " · cut short; " code { "ringbolt consume" } " shows all" }
                         }
                         dd { pre.(format) { (payload::whole(bytes, format)) } }
@@ -227,7 +267,7 @@ fn row(id: &TopicPartition, record: &Record, wanted: &str) -> Markup {
                 }
                 dt { (units::plural(record.headers.len(), "header")) }
                 @for (name, value) in record.headers.iter().take(HEADERS_MAX) {
-                    dd { code { (payload::line(name.as_bytes(), "text")) ": " } (line(value)) }
+                    dd { code { (payload::line(name.as_bytes(), "text")) ": " } (line(value.as_deref())) }
                 }
                 @if record.headers.len() > HEADERS_MAX { dd { "…" } }
             }
@@ -246,7 +286,10 @@ mod tests {
         assert!(["6", "-1", "3-2", "x", "0--1"].iter().all(|it| chosen(it, 6).is_err()));
         let record = Record { headers: vec![("<h>".into(), None); 1000], ..Record::default() };
         assert_eq!(
-            row(&TopicPartition::default(), &record, "").0.matches("&lt;h&gt;").count(),
+            row(&TopicPartition::default(), &record, [None, None], "")
+                .0
+                .matches("&lt;h&gt;")
+                .count(),
             HEADERS_MAX
         );
     }

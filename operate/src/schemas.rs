@@ -1,0 +1,171 @@
+//! Decodes keys and values that a serializer of a schema registry has written, into JSON.
+//!
+//! Any producer chooses the schema's id, and any user of the registry its text. So a schema is input like a record:
+//! - Only the settings name the registry. A schema's references are looked up there, and nowhere else.
+//! - Parsers run in a [`worker`] process with limits on memory and time. Its end costs one record.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Instant;
+
+use crate::admin::Record;
+pub use registry::Registry;
+use registry::{Bundle, Format, Lookup};
+use worker::Worker;
+
+#[cfg(feature = "schemas")]
+mod avro;
+#[cfg(feature = "schemas")]
+mod protobuf;
+mod registry;
+pub mod worker;
+
+/// Beyond this many schemas, a decoder forgets all and begins anew.
+const SCHEMAS_MAX: usize = 1_000;
+
+/// The name of a schema in its registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SchemaId {
+    /// It stands before the payload, or in a header.
+    Number(u32),
+    /// It stands in a header.
+    Guid(u128),
+}
+
+impl fmt::Display for SchemaId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SchemaId::Number(id) => write!(f, "{id}"),
+            SchemaId::Guid(id) => {
+                let hex = format!("{id:032x}");
+                f.write_str(&[0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-"))
+            }
+        }
+    }
+}
+
+/// A key or a value as JSON.
+#[derive(Clone, Debug)]
+pub struct Decoded {
+    pub id: SchemaId,
+    /// `Avro`, `Protobuf` or `JSON Schema`.
+    pub format: &'static str,
+    /// It has no line break.
+    pub json: String,
+}
+
+/// Why bytes that name a schema were not decoded.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Undecoded {
+    /// No schema can be had at the moment.
+    #[error("the schema registry: {0}")]
+    Registry(String),
+    /// The bytes may only look as if they had one.
+    #[error("the registry has no schema {0}")]
+    Unknown(SchemaId),
+    /// The schema is invalid, or does not fit the bytes.
+    #[error("schema {0}: {1}")]
+    Invalid(SchemaId, String),
+}
+
+/// The outcome for one key or value; `None`: it names no schema.
+pub type Decoding = Option<Result<Decoded, Undecoded>>;
+
+/// Decodes the records of one command or one page, and remembers their schemas.
+pub struct Decoder {
+    registry: Registry,
+    schemas: BTreeMap<SchemaId, Result<Bundle, Undecoded>>,
+    /// After one failure of the registry, no further record waits for it.
+    outage: Option<Undecoded>,
+    worker: Worker,
+}
+
+impl Decoder {
+    pub fn new(registry: Registry) -> Decoder {
+        Decoder { registry, schemas: BTreeMap::new(), outage: None, worker: Worker::default() }
+    }
+
+    pub fn key(&mut self, record: &Record) -> Decoding {
+        let (id, payload) = framed(record, "__key_schema_id", record.key.as_ref()?)?;
+        Some(self.decode(id, &payload))
+    }
+
+    pub fn value(&mut self, record: &Record) -> Decoding {
+        let (id, payload) = framed(record, "__value_schema_id", record.value.as_ref()?)?;
+        Some(self.decode(id, &payload))
+    }
+
+    fn decode(&mut self, id: SchemaId, payload: &[u8]) -> Result<Decoded, Undecoded> {
+        if self.registry.deadline.is_some_and(|deadline| Instant::now() > deadline) {
+            let late = || Undecoded::Invalid(id, "the time for this page is over".into());
+            return Err(self.outage.clone().unwrap_or_else(late));
+        }
+        if !self.schemas.contains_key(&id) {
+            self.outage.clone().map_or(Ok(()), Err)?;
+            let found = match self.registry.bundle(id) {
+                Ok(bundle) => Ok(bundle),
+                Err(Lookup::Unknown) => Err(Undecoded::Unknown(id)),
+                Err(Lookup::Invalid(why)) => Err(Undecoded::Invalid(id, why)),
+                Err(Lookup::Failed(why)) => {
+                    return Err(self.outage.insert(Undecoded::Registry(why)).clone());
+                }
+            };
+            if self.schemas.len() == SCHEMAS_MAX {
+                (self.schemas, self.worker) = Default::default();
+            }
+            self.schemas.insert(id, found);
+        }
+        let bundle = self.schemas[&id].as_ref().map_err(Clone::clone)?;
+        let json = match bundle.format {
+            Format::Json => checked_json(payload),
+            _ => self.worker.decode((id, bundle), payload),
+        };
+        let json = json.map_err(|why| Undecoded::Invalid(id, why))?;
+        Ok(Decoded { id, format: bundle.format.name(), json })
+    }
+}
+
+/// The schema that a record names for these bytes, and all that follows that name.
+fn framed(record: &Record, header: &str, bytes: &[u8]) -> Option<(SchemaId, Vec<u8>)> {
+    let in_header = record.headers.iter().rfind(|it| it.0 == header).and_then(|it| it.1.as_deref());
+    let (prefix, payload) = in_header.map_or((bytes, &[][..]), |prefix| (prefix, bytes));
+    let (id, rest) = match prefix.split_first()? {
+        (0, rest) => rest
+            .split_first_chunk()
+            .map(|(id, rest)| (SchemaId::Number(u32::from_be_bytes(*id)), rest))?,
+        (1, rest) if in_header.is_some() => rest
+            .split_first_chunk()
+            .map(|(id, rest)| (SchemaId::Guid(u128::from_be_bytes(*id)), rest))?,
+        _ => return None,
+    };
+    // Registries count from 1 within an `int`. A small 64-bit number begins with five zeros.
+    let is_possible = !matches!(id, SchemaId::Number(0 | 0x8000_0000..));
+    is_possible.then(|| (id, [rest, payload].concat()))
+}
+
+/// The payload of JSON Schema is JSON already. It is not validated, so its `$ref`s are never followed.
+fn checked_json(payload: &[u8]) -> Result<String, String> {
+    let text = str::from_utf8(payload).map_err(|error| error.to_string())?;
+    serde_json::from_str::<serde::de::IgnoredAny>(text).map_err(|error| error.to_string())?;
+    Ok(text.replace(['\n', '\r'], " "))
+}
+
+#[test]
+fn a_schema_is_named_before_the_payload_or_in_a_header() {
+    let with = |header: Option<&[u8]>, bytes: &[u8]| {
+        let headers = Vec::from_iter(header.map(|it| ("h".to_owned(), Some(it.to_vec()))));
+        framed(&Record { headers, ..Record::default() }, "h", bytes)
+            .map(|(id, rest)| (id.to_string(), rest))
+    };
+    assert_eq!(with(None, b"\0\0\0\x01\x02ab"), Some(("258".into(), b"ab".to_vec())));
+    let guid = [&[1][..], &[0xab; 16], &[0]].concat();
+    assert_eq!(
+        with(Some(&guid), b"ab"),
+        Some(("abababab-abab-abab-abab-abababababab".into(), b"\0ab".to_vec()))
+    );
+    for plain in
+        [&b"text"[..], &7_u64.to_be_bytes(), &[0, 0, 0, 1], &[], &guid, &[0, 0xff, 0, 0, 0]]
+    {
+        assert_eq!(with(None, plain), None);
+    }
+}

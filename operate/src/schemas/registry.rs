@@ -1,0 +1,212 @@
+//! A client for the REST API of Confluent's Schema Registry, which Karapace and others serve too. It only reads.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use net::config::admin::registry_urls;
+use net::config::properties;
+use security::ureq::Agent;
+use serde::{Deserialize, Serialize};
+
+use super::SchemaId;
+use crate::admin::read_settings;
+
+/// The time for one request.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
+/// Most bytes of one schema with all its references, and most references.
+const BUNDLE_BYTES_MAX: usize = 16 << 20;
+const REFERENCES_MAX: usize = 1_000;
+
+/// The way to a registry.
+pub struct Registry {
+    /// Each of its addresses. The one that has answered last is first.
+    servers: Vec<(String, Agent)>,
+    authorization: Option<String>,
+    /// No request begins after this.
+    pub deadline: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Format {
+    #[default]
+    Avro,
+    Protobuf,
+    Json,
+}
+
+impl Format {
+    pub fn name(self) -> &'static str {
+        match self {
+            Format::Avro => "Avro",
+            Format::Protobuf => "Protobuf",
+            Format::Json => "JSON Schema",
+        }
+    }
+}
+
+/// A schema with all that it refers to.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Bundle {
+    pub format: Format,
+    pub text: String,
+    /// The name and the text of each reference, behind those that it needs itself.
+    pub references: Vec<(String, String)>,
+}
+
+/// Why there is no bundle.
+pub enum Lookup {
+    /// The registry does not have the schema.
+    Unknown,
+    /// It has one that cannot be used.
+    Invalid(String),
+    /// It has not answered, or has refused.
+    Failed(String),
+}
+
+#[derive(Deserialize)]
+struct Stored {
+    #[serde(rename = "schemaType")]
+    format: Option<Format>,
+    schema: String,
+    references: Option<Vec<Reference>>,
+}
+
+#[derive(Deserialize)]
+struct Reference {
+    name: String,
+    subject: String,
+    version: i64,
+}
+
+impl Registry {
+    /// The registry at `urls`, or else the one that the client properties in `file` name. Those may also have a login
+    /// and a trust store, under the names of Confluent's clients.
+    pub fn new(urls: Option<&str>, file: Option<&Path>) -> Result<Registry, String> {
+        if !cfg!(feature = "schemas") {
+            return Err(
+                "this build cannot decode records: it lacks the cargo feature `schemas`".into()
+            );
+        }
+        let settings = file.map(read).transpose()?.unwrap_or_default();
+        let get = |name: &str| {
+            let value = settings.get(&format!("schema.registry.{name}")).or(settings.get(name));
+            value.map(|it| it.trim()).filter(|it| !it.is_empty())
+        };
+        // Without the prefix, these are the brokers'.
+        let own = |name: &str| settings.get(&format!("schema.registry.{name}")).map(|it| it.trim());
+        let urls =
+            urls.or(own("url")).ok_or("no schema registry is named: set schema.registry.url")?;
+        let trust_store = own("ssl.truststore.location").or(own("ssl.ca.location"));
+        let mut servers = Vec::new();
+        for uri in registry_urls(urls)? {
+            let host = uri.host().unwrap_or_default();
+            let agent = security::lasting_agent(host, trust_store, REQUEST_TIME_MAX)?;
+            servers.push((uri.to_string().trim_end_matches('/').to_owned(), agent));
+        }
+        let basic =
+            get("basic.auth.user.info").map(|it| format!("Basic {}", BASE64_STANDARD.encode(it)));
+        let bearer = get("bearer.auth.token").map(|it| format!("Bearer {it}"));
+        Ok(Registry { servers, authorization: basic.or(bearer), deadline: None })
+    }
+
+    pub(super) fn bundle(&mut self, id: SchemaId) -> Result<Bundle, Lookup> {
+        let Stored { format, schema: text, references } = self.get(&match id {
+            SchemaId::Number(_) => format!("schemas/ids/{id}"),
+            SchemaId::Guid(_) => format!("schemas/guids/{id}"),
+        })?;
+        let mut bundle =
+            Bundle { format: format.unwrap_or_default(), text, references: Vec::new() };
+        // Depth first: a reference stays on the stack, with its text, until its own are in the bundle.
+        let mut stack = Vec::from_iter(references.into_iter().flatten().rev().map(|it| (it, None)));
+        let (mut seen, mut bytes) = (Vec::new(), bundle.text.len());
+        while let Some((reference, text)) =
+            stack.pop().filter(|_| !matches!(bundle.format, Format::Json))
+        {
+            if let Some(text) = text {
+                bundle.references.push((reference.name, text));
+            } else if !seen.contains(&reference.name) {
+                seen.push(reference.name.clone());
+                let stored = self.referred(&reference)?;
+                bytes += stored.schema.len();
+                if seen.len() > REFERENCES_MAX || bytes > BUNDLE_BYTES_MAX {
+                    return Err(Lookup::Invalid("its references are too many or too long".into()));
+                }
+                stack.push((reference, Some(stored.schema)));
+                stack.extend(stored.references.into_iter().flatten().rev().map(|it| (it, None)));
+            }
+        }
+        Ok(bundle)
+    }
+
+    fn referred(
+        &mut self,
+        Reference { subject, version, .. }: &Reference,
+    ) -> Result<Stored, Lookup> {
+        let missing = || {
+            Lookup::Invalid(format!(
+                "the registry lacks version {version} of {subject}, to which it refers"
+            ))
+        };
+        // A server would read these as steps within the path.
+        if matches!(&**subject, "" | "." | "..") {
+            return Err(missing());
+        }
+        let segment = String::from_iter(form_urlencoded::byte_serialize(subject.as_bytes()))
+            .replace('+', "%20");
+        let version = if *version < 0 { "latest".into() } else { version.to_string() };
+        // Old records still need a version that was deleted softly.
+        match self.get(&format!("subjects/{segment}/versions/{version}?deleted=true")) {
+            Err(Lookup::Unknown) => Err(missing()),
+            found => found,
+        }
+    }
+
+    fn get(&mut self, path: &str) -> Result<Stored, Lookup> {
+        let mut failure = String::new();
+        for _ in 0..self.servers.len() {
+            if self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
+                return Err(Lookup::Failed("the time for this page's lookups is over".into()));
+            }
+            let (url, agent) = &self.servers[0];
+            let mut request = agent.get(format!("{url}/{path}"));
+            if let Some(authorization) = &self.authorization {
+                request = request.header("Authorization", authorization);
+            }
+            let response = request.call().and_then(|mut response| {
+                let body = response
+                    .body_mut()
+                    .with_config()
+                    .limit(BUNDLE_BYTES_MAX as u64)
+                    .read_to_vec()?;
+                Ok((response.status().as_u16(), body))
+            });
+            failure = match response {
+                Ok((200, body)) => {
+                    let unreadable = |error| {
+                        Lookup::Invalid(format!("the registry's response is no schema: {error}"))
+                    };
+                    return serde_json::from_slice(&body).map_err(unreadable);
+                }
+                Ok((404, _)) => return Err(Lookup::Unknown),
+                Ok((status @ (401 | 403), _)) => {
+                    format!("{url} answers with status {status}: check basic.auth.user.info")
+                }
+                Ok((status, _)) => format!("{url} answers with status {status}"),
+                Err(error) => format!("{url}: {error}"),
+            };
+            self.servers.rotate_left(1);
+        }
+        Err(Lookup::Failed(failure))
+    }
+}
+
+fn read(path: &Path) -> Result<BTreeMap<String, String>, String> {
+    let wrong = |why: String| format!("{}: {why}", path.display());
+    let text = read_settings(path).map_err(|error| wrong(error.to_string()))?;
+    let entries =
+        properties::parse(&text).map_err(|it| wrong(format!("line {}: {}", it.line, it.reason)))?;
+    Ok(entries.into_iter().map(|it| (it.key, it.value)).collect())
+}

@@ -1,0 +1,201 @@
+//! The child process that parses schemas and payloads. A parser may overflow its stack, take all memory or never end,
+//! and each of those would end a broker.
+//!
+//! A message is a byte for its kind, its length in four bytes, and that many bytes. Each request gets one reply. The
+//! payload of a request is that of a record, and belongs to the schema that was selected last.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{self, BufReader, Read, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::{Child, Command, ExitCode, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use nix::sys::resource::{Resource, setrlimit};
+use nix::sys::{prctl, signal::Signal};
+
+use super::SchemaId;
+use super::registry::Bundle;
+
+/// The only argument of a worker.
+const ARGUMENT: &str = "--schema-worker";
+const MEMORY_BYTES_MAX: u64 = 512 << 20;
+/// The time for one schema or one record.
+const TIME_MAX: Duration = Duration::from_secs(5);
+/// A schema is given up when it has ended so many workers.
+const DEATHS_MAX: u32 = 2;
+
+/// The kinds of requests: a schema as JSON, which gets the next number; such a number; a payload.
+const DEFINE: u8 = 0;
+const SELECT: u8 = 1;
+const DECODE: u8 = 2;
+/// The kinds of replies. Both carry text.
+const DONE: u8 = 0;
+const FAILED: u8 = 1;
+
+/// Whether this program runs as a worker when it is asked to. One that embeds the console may not.
+static CAN_SERVE: AtomicBool = AtomicBool::new(false);
+
+/// A worker, which starts when it is first needed and again after its end.
+#[derive(Default)]
+pub struct Worker {
+    process: Option<Process>,
+    deaths: BTreeMap<SchemaId, u32>,
+}
+
+struct Process {
+    child: Child,
+    socket: BufReader<UnixStream>,
+    /// The number of each schema that it has, or why it has refused it.
+    defined: BTreeMap<SchemaId, Result<u32, String>>,
+    selected: Option<u32>,
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        _ = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
+
+impl Worker {
+    /// The JSON of a payload, or why there is none.
+    pub(super) fn decode(
+        &mut self,
+        schema: (SchemaId, &Bundle),
+        payload: &[u8],
+    ) -> Result<String, String> {
+        const ENDED: &str = "decoding takes too much memory or time, or is nested too deeply";
+        if self.deaths.get(&schema.0).is_some_and(|deaths| *deaths >= DEATHS_MAX) {
+            return Err(ENDED.into());
+        }
+        let process = match &mut self.process {
+            Some(process) => process,
+            none => none.insert(
+                Process::start().map_err(|error| format!("no decoder can be started: {error}"))?,
+            ),
+        };
+        process.decode(schema, payload).unwrap_or_else(|_| {
+            self.process = None;
+            *self.deaths.entry(schema.0).or_default() += 1;
+            Err(ENDED.into())
+        })
+    }
+}
+
+impl Process {
+    fn start() -> io::Result<Process> {
+        if !CAN_SERVE.load(Ordering::Relaxed) {
+            return Err(io::Error::other("this program is not the command `ringbolt`"));
+        }
+        let (socket, other) = UnixStream::pair()?;
+        socket.set_read_timeout(Some(TIME_MAX))?;
+        socket.set_write_timeout(Some(TIME_MAX))?;
+        let (input, output) = (OwnedFd::from(other.try_clone()?), OwnedFd::from(other));
+        // This path still leads to the running release after an upgrade has replaced its file.
+        let mut command = Command::new("/proc/self/exe");
+        command.arg(ARGUMENT).env_clear().stdin(input).stdout(output).stderr(Stdio::null());
+        let (child, socket) = (command.spawn()?, BufReader::new(socket));
+        Ok(Process { child, socket, defined: BTreeMap::new(), selected: None })
+    }
+
+    fn decode(
+        &mut self,
+        (id, bundle): (SchemaId, &Bundle),
+        payload: &[u8],
+    ) -> io::Result<Result<String, String>> {
+        if !self.defined.contains_key(&id) {
+            let number = self.defined.values().flatten().count() as u32;
+            let defined = self.call(DEFINE, &serde_json::to_vec(bundle)?)?;
+            self.defined.insert(id, defined.map(|_| number));
+        }
+        let number = match &self.defined[&id] {
+            Ok(number) => *number,
+            Err(why) => return Ok(Err(why.clone())),
+        };
+        if self.selected.replace(number) != Some(number) {
+            self.call(SELECT, &number.to_le_bytes())?.map_err(io::Error::other)?;
+        }
+        self.call(DECODE, payload)
+    }
+
+    fn call(&mut self, kind: u8, body: &[u8]) -> io::Result<Result<String, String>> {
+        send(self.socket.get_mut(), kind, body)?;
+        let (kind, text) = receive(&mut self.socket)?;
+        let text = String::from_utf8(text).map_err(io::Error::other)?;
+        Ok(if kind == DONE { Ok(text) } else { Err(text) })
+    }
+}
+
+fn send(to: &mut impl Write, kind: u8, body: &[u8]) -> io::Result<()> {
+    let len = u32::try_from(body.len()).map_err(io::Error::other)?;
+    to.write_all(&[&[kind], &len.to_le_bytes()[..], body].concat())?;
+    to.flush()
+}
+
+fn receive(from: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
+    let mut head = [0; 5];
+    from.read_exact(&mut head)?;
+    let [kind, len @ ..] = head;
+    let mut body = vec![0; u32::from_le_bytes(len) as usize];
+    from.read_exact(&mut body).map(|()| (kind, body))
+}
+
+/// Runs as a worker until its input ends, if those are the program's `arguments`.
+pub fn serve_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
+    CAN_SERVE.store(true, Ordering::Relaxed);
+    (arguments.get(1..)? == [ARGUMENT]).then(|| match confine().and_then(|()| serve()) {
+        Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => ExitCode::FAILURE,
+        _ => ExitCode::SUCCESS,
+    })
+}
+
+/// Bounds its memory. Without a descriptor to spare, no parser can open a file or a connection.
+fn confine() -> io::Result<()> {
+    prctl::set_pdeathsig(Signal::SIGKILL)?;
+    // Its crashes are expected, and must not start the machine's collector of core dumps.
+    prctl::set_dumpable(false)?;
+    setrlimit(Resource::RLIMIT_DATA, MEMORY_BYTES_MAX, MEMORY_BYTES_MAX)?;
+    Ok(setrlimit(Resource::RLIMIT_NOFILE, 0, 0)?)
+}
+
+/// Turns a payload into JSON.
+pub(super) type Parser = Box<dyn Fn(&[u8]) -> Result<String, String>>;
+
+fn serve() -> io::Result<()> {
+    /// Longest JSON of one record. The caller keeps a page of those in memory.
+    const JSON_BYTES_MAX: usize = 64 << 20;
+    let (mut input, mut output) = (io::stdin().lock(), io::stdout().lock());
+    let (mut parsers, mut selected): (Vec<Parser>, usize) = (Vec::new(), 0);
+    loop {
+        let (kind, body) = receive(&mut input)?;
+        let outcome = match kind {
+            DEFINE => compile(&serde_json::from_slice(&body)?)
+                .map(|it| parsers.push(it))
+                .map(|()| String::new()),
+            SELECT => {
+                selected =
+                    u32::from_le_bytes(body.try_into().map_err(|_| io::ErrorKind::InvalidData)?)
+                        as usize;
+                Ok(String::new())
+            }
+            _ => parsers.get(selected).ok_or(io::ErrorKind::InvalidData)?(&body),
+        };
+        match outcome {
+            Ok(json) if json.len() <= JSON_BYTES_MAX => send(&mut output, DONE, json.as_bytes())?,
+            Ok(_) => send(&mut output, FAILED, b"its JSON is longer than 64 MiB")?,
+            Err(why) => send(&mut output, FAILED, crate::cli::output::brief(&why).as_bytes())?,
+        }
+    }
+}
+
+fn compile(bundle: &Bundle) -> Result<Parser, String> {
+    match bundle.format {
+        #[cfg(feature = "schemas")]
+        super::Format::Avro => super::avro::compile(bundle),
+        #[cfg(feature = "schemas")]
+        super::Format::Protobuf => super::protobuf::compile(bundle),
+        other => Err(format!("this worker has no parser for {}", other.name())),
+    }
+}

@@ -1,0 +1,191 @@
+#!/usr/bin/env python3
+"""Records from confluent-kafka's serializers are readable in `ringbolt consume` and in the console, and bad schemas harm nothing.
+
+    RINGBOLT=target/debug/ringbolt scripts/operate/schemas.py [URL]
+
+With the URL of an empty registry, such as Karapace, it runs the serializers against that one, and leaves the bad schemas out.
+"""
+
+import decimal
+import importlib
+import json
+import os
+import subprocess
+import sys
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+from browser import Browser
+from nodes import Cluster, free_port
+from schema_registry import Registry
+
+HOME = subprocess.check_output([Path(__file__).parents[1] / "clients/install", "--where", "serializers"], text=True).strip()
+sys.path[1:1] = map(str, Path(HOME).glob("venv/lib/*/site-packages"))
+
+import grpc_tools.protoc  # noqa: E402
+from confluent_kafka import Producer  # noqa: E402
+from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient, header_schema_id_serializer  # noqa: E402
+from confluent_kafka.schema_registry.avro import AvroSerializer  # noqa: E402
+from confluent_kafka.schema_registry.json_schema import JSONSerializer  # noqa: E402
+from confluent_kafka.schema_registry.protobuf import ProtobufSerializer  # noqa: E402
+from confluent_kafka.serialization import MessageField, SerializationContext  # noqa: E402
+
+ADDRESS = {"type": "record", "name": "Address", "namespace": "shop", "fields": [{"name": "city", "type": "string"}]}
+ORDER = {"type": "record", "name": "Order", "namespace": "shop", "fields": [
+    {"name": "number", "type": "long"}, {"name": "note", "type": ["null", "string"]}, {"name": "to", "type": "shop.Address"},
+    {"name": "state", "type": {"type": "enum", "name": "State", "symbols": ["NEW", "PAID"]}},
+    {"name": "price", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}},
+    {"name": "weights", "type": {"type": "map", "values": {"type": "array", "items": "float"}}}, {"name": "raw", "type": "bytes"}]}
+AVRO = '{"number":9007199254740993,"note":"<b>fragile","to":{"city":"Köln"},"state":"PAID","price":"12.50","weights":{"box":[0.1]},"raw":"AP8="}'
+PROTO = {
+    "shop/address.proto": 'syntax = "proto3"; package shop; message Address { string city = 1; }',
+    "shop/order.proto": """syntax = "proto3"; package shop;
+        import "shop/address.proto"; import "google/protobuf/timestamp.proto";
+        message First { bool unused = 1; }
+        message Order {
+            message Line { int64 item_number = 1; Address to = 2; google.protobuf.Timestamp at = 3; map<string, int32> sizes = 4; int32 zero = 5; }
+        }""",
+}
+PROTOBUF = '{"item_number":9007199254740993,"to":{"city":"Köln"},"at":"1970-01-01T00:01:00Z","sizes":{"box":2},"zero":0}'
+
+
+def ok(text: str) -> None:
+    print(f"ok   {text}", flush=True)
+
+
+def send(cluster: Cluster, topic: str, value: bytes | None, key: bytes | None = None, headers: Any = None) -> None:
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 2})
+    producer.produce(topic, value, key, headers=headers)
+    assert producer.flush(60) == 0
+
+
+def framed(schema: dict[str, Any], payload: bytes) -> bytes:
+    return bytes(b"\0" + schema["id"].to_bytes(4, "big") + payload)
+
+
+def compile_protos(home: Path) -> Any:
+    for name, text in PROTO.items():
+        (home / name).parent.mkdir(exist_ok=True)
+        (home / name).write_text(text)
+    known = Path(grpc_tools.protoc.__file__).with_name("_proto")
+    assert grpc_tools.protoc.main(["protoc", f"-I{home}", f"-I{known}", f"--python_out={home}", *PROTO]) == 0
+    sys.path.append(str(home))
+    return importlib.import_module("shop.order_pb2")
+
+
+def serialize(cluster: Cluster, url: str) -> None:
+    client = SchemaRegistryClient({"url": url})
+    by_topic = {"subject.name.strategy.type": "TOPIC"}
+
+    def write(topic: str, serializer: Any, value: object, key: bytes | None = None) -> None:
+        send(cluster, topic, serializer(value, SerializationContext(topic, MessageField.VALUE)), key)
+
+    client.register_schema("address", Schema(json.dumps(ADDRESS), "AVRO"))
+    schema = Schema(json.dumps(ORDER), "AVRO", [SchemaReference("shop.Address", "address", 1)])
+    order = json.loads(AVRO) | {"price": decimal.Decimal("12.50"), "raw": b"\0\xff"}
+    key = AvroSerializer(client, '"string"', conf=by_topic)("bakery", SerializationContext("avro", MessageField.KEY))
+    write("avro", AvroSerializer(client, schema, conf=by_topic), order, key)
+    send(cluster, "avro", b"plain text", (7).to_bytes(8, "big"))
+    send(cluster, "avro", None)
+    line = compile_protos(cluster.home).Order.Line
+    write("protobuf", ProtobufSerializer(line, client, by_topic),
+          line(item_number=9007199254740993, to={"city": "Köln"}, at={"seconds": 60}, sizes={"box": 2}))
+    write("json", JSONSerializer('{"title": "Order", "type": "object"}', client, conf=by_topic), {"z": 1, "a": [True]})
+
+
+def read(cluster: Cluster, url: str) -> None:
+    def consume(topic: str, *more: object) -> str:
+        return str(cluster.run("consume", topic, "--schema-registry", url, *more))
+
+    assert consume("avro", "-f", r"%k %s\n") == f'"bakery" {AVRO}\n\0\0\0\0\0\0\0\7 plain text\n \n'
+    assert consume("protobuf") == f"{PROTOBUF}\n"
+    assert list(json.loads(consume("json")).items()) == [("z", 1), ("a", [True])]
+    first, plain, _ = map(json.loads, consume("avro", "--format", "json").splitlines())
+    assert (first["key"], first["value"], first["value_schema"]["format"]) == ("bakery", json.loads(AVRO), "Avro")
+    assert plain["value"] == "plain text" and "value_schema" not in plain
+    assert cluster.run("consume", "protobuf").startswith("\0"), "without the flag, the bytes stay as they are"
+    ok("consume prints Avro, Protobuf and JSON Schema, with their references")
+    with Browser() as browser:
+        browser.screen(1280, 700)
+        browser.open(f"{cluster[1].http}/topics/messages?name=avro&key=bakery&value=%22PAID%22")
+        browser.value("document.querySelector('details').open = true")
+        for text in "Avro, schema ", '"note": "<b>fragile"', "1 committed record":
+            browser.shows(text)
+        if path := os.environ.get("SCREENSHOT"):
+            browser.shoot(path)
+        browser.open(f"{cluster[1].http}/topics/tail?name=protobuf")
+        browser.shows('"item_number":9007199254740993')
+        assert not browser.errors, browser.errors
+    ok("the console shows them, and searches in their JSON")
+
+
+def variants(cluster: Cluster, registry: Registry) -> None:
+    for it in registry.schemas:
+        # A real registry gives the text of what a client has registered as a descriptor.
+        if it.get("schemaType") == "PROTOBUF":
+            it["schema"] = PROTO.get(it["subject"], PROTO["shop/order.proto"])
+    assert cluster.run("consume", "protobuf", "--schema-registry", registry.url) == f"{PROTOBUF}\n"
+    money = registry.register("money", {"schemaType": "PROTOBUF", "schema": """syntax = "proto3";
+        import "confluent/meta.proto"; import "google/type/money.proto";
+        message Bill { google.type.Money sum = 1 [(confluent.field_meta) = { doc: "net" }]; }"""})
+    send(cluster, "built-in", framed(money, b"\0\x0a\x02\x10\x05"))
+    assert json.loads(cluster.run("consume", "built-in", "--schema-registry", registry.url))["sum"]["units"] == 5
+    context = SerializationContext("header", MessageField.VALUE, [])
+    conf = {"schema.id.serializer": header_schema_id_serializer, "subject.name.strategy.type": "TOPIC"}
+    value = AvroSerializer(SchemaRegistryClient({"url": registry.url}), json.dumps(ADDRESS), conf=conf)({"city": "Oslo"}, context)
+    send(cluster, "header", value, headers=context.headers)
+    registry.login = "reader:its password"
+    assert "status 401" in cluster.run("consume", "header", "--schema-registry", registry.url, "--group", "g", code=1)
+    client = cluster.home / "client.properties"
+    client.write_text(f"schema.registry.url=http://127.0.0.1:{free_port()},{registry.url}\nbasic.auth.user.info={registry.login}\n")
+    assert cluster.run("consume", "header", "--decode", "--command-config", client, "--group", "g") == '{"city":"Oslo"}\n'
+    registry.login = None
+    ok("texts, built-in imports, ids in headers, a login and a second address work; a refusal commits nothing")
+
+
+def bad_schemas(cluster: Cluster, registry: Registry) -> None:
+    on_disk = cluster.home / "on-disk.proto"
+    on_disk.write_text('syntax = "proto3"; message OnDisk { }')
+    elsewhere = Registry()
+    nulls = {"type": "array", "items": {"type": "array", "items": "null"}}
+    cases: list[tuple[dict[str, Any], bytes, str]] = [
+        ({"schema": "{"}, b"", "it is no JSON"),
+        ({"schema": '"string"'}, b"\xfe\xff\xff\xff\x0f", "do not fit"),
+        ({"schema": '"long"'}, b"\2\2", "1 bytes are left"),
+        ({"schema": json.dumps(nulls)}, b"\x08" + b"\x80\x80\x80\x80\x07\0" * 4 + b"\0", "too much memory or time"),
+        ({"schemaType": "PROTOBUF", "schema": "message A {" * 200_000}, b"\0", "recursion limit"),
+        ({"schemaType": "PROTOBUF", "schema": f'import "{on_disk.name}"; message A {{ }}'}, b"\0", "not found"),
+        ({"schemaType": "PROTOBUF", "schema": f'import "{on_disk}"; message A {{ }}'}, b"\0", "invalid"),
+        ({"schemaType": "PROTOBUF", "schema": "message A { }"}, b"\2\x7e", "none of its messages"),
+        ({"schema": '"X"', "references": [{"name": "X", "subject": f"../../{elsewhere.url}", "version": 1}]}, b"", "the registry lacks"),
+        ({"schemaType": "JSON", "schema": "{}"}, b"{not json", "key must be"),
+    ]
+    for at, (body, payload, reason) in enumerate(cases):
+        send(cluster, f"bad-{at}", framed(registry.register(f"bad-{at}", body), payload))
+        send(cluster, f"bad-{at}", framed(registry.schemas[0], b"\2A"))
+        said = cluster.run("consume", f"bad-{at}", "--schema-registry", registry.url, code=1)
+        assert reason in said and '{"city":"A"}' in said and "1 field could not be decoded" in said, (body["schema"][:80], said)
+        page = urllib.request.urlopen(f"{cluster[1].http}/topics/messages?name=bad-{at}").read().decode()
+        assert "not decoded: " in page and reason in page, page
+    remote = registry.register("remote", {"schemaType": "JSON", "schema": json.dumps({"$ref": f"{elsewhere.url}/x"})})
+    send(cluster, "remote", framed(remote, b"{}"))
+    send(cluster, "remote", framed({"id": 9999}, b"{}"))
+    assert "has no schema 9999" in cluster.run("consume", "remote", "--schema-registry", registry.url, code=1)
+    assert not elsewhere.requests and cluster[1].process.poll() is None
+    ok("a bad schema costs its record, opens no file and no address, and leaves the broker running")
+
+
+def main() -> None:
+    registry = Registry()
+    url = sys.argv[1] if sys.argv[1:] else registry.url
+    with Cluster(1, {"schema.registry.url": url}) as cluster:
+        os.chdir(cluster.home)
+        serialize(cluster, url)
+        read(cluster, url)
+        if url == registry.url:
+            variants(cluster, registry)
+            bad_schemas(cluster, registry)
+
+
+main()
