@@ -7,17 +7,19 @@ A scenario sets up what its section needs, plays the section, and checks what th
 with @scenario. procedures_site.py has the form of a section's blocks. --verbose prints each command with its output.
 """
 
+import itertools
 import json
 import re
 import shutil
 import sys
+import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-from mirrors import installed, ok
+from mirrors import ck, installed, ok
 from nodes import until
-from procedures_site import ROOT, SETTINGS, Machine, Site
+from procedures_site import ROOT, SETTINGS, Command, Machine, Site, listens, steps
 
 SCENARIOS: dict[str, Callable[[Site], None]] = {}
 HEALTHY = "ringbolt cluster status --check  # repeat"
@@ -176,6 +178,100 @@ def secure(site: Site) -> None:
     assert "AUTHORIZATION_FAILED" in node.sh("ringbolt topic create other --command-config alice.properties", code=1)
     node.sh("sed 's/password=\"/&x/' alice.properties >wrong.properties")
     assert "SASL_AUTHENTICATION_FAILED" in node.sh("ringbolt topic list --command-config wrong.properties", code=1)
+
+
+class Writer(threading.Thread):
+    """Writes to hits with acks=all, until `finish`. No record may fail."""
+
+    def __init__(self, site: Site, port: int, settings: dict[str, str]) -> None:
+        super().__init__(daemon=True)
+        bootstrap = site.inward(",".join(f"10.0.0.{n}:{port}" for n in (1, 2, 3)))
+        self.producer = ck.Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "log_level": 0,
+                                     "reconnect.backoff.max.ms": 200, "message.timeout.ms": 60_000, **settings})
+        self.prefix, self.done = f"{port}-", threading.Event()
+        self.outcomes: list[object] = []
+        self.start()
+
+    def run(self) -> None:
+        for number in itertools.count():
+            self.producer.produce("hits", f"{self.prefix}{number}", on_delivery=lambda error, _: self.outcomes.append(error))
+            self.producer.poll(0)
+            if self.done.wait(0.01):
+                break
+        self.producer.flush(90)
+
+    def await_more(self) -> None:
+        before = len(self.outcomes)
+        until(lambda: len(self.outcomes) > before + 10, "more records")
+
+    def finish(self) -> None:
+        self.done.set()
+        self.join()
+        assert self.outcomes and not any(self.outcomes), [it for it in self.outcomes if it][:3]
+
+    def assert_stored(self, machine: Machine) -> None:
+        stored = [it for it in machine.sh("ringbolt consume hits").split() if it.startswith(self.prefix)]
+        assert sorted(stored) == sorted(f"{self.prefix}{number}" for number in range(len(self.outcomes)))
+
+
+@scenario
+def secure_running(site: Site) -> None:
+    def restart_in_turn() -> None:
+        for machine in site.each("node[1-3]"):
+            machine.sh("systemctl restart ringbolt")
+            site.sh("node1", HEALTHY)
+            # The writers get ahead, and the quorum decides, whichever listeners the nodes use by now.
+            for writer in [it for it in writers if not it.done.is_set()]:
+                writer.await_more()
+            site.sh(machine.name, f"ringbolt config set --topic hits retention.ms={time.time_ns() // 10**6}  # repeat")
+
+    def move_the_application() -> None:
+        writers.append(Writer(site, 9192, {
+            "security.protocol": "SASL_SSL", "ssl.ca.location": str(site["node1"].path("/etc/ringbolt/ca.pem")),
+            "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "alice", "sasl.password": "secret"}))
+
+    def end_round_two() -> None:
+        restart_in_turn()
+        writers[0].finish()
+
+    start_three(site)
+    for step in itertools.islice(steps("security.md", "Secure three nodes", {}), 4):
+        assert isinstance(step, Command)
+        site.sh(step.hosts, step.text)
+    site.sh("node1", "PASSWORD=secret")
+    writers = [Writer(site, 9092, {})]
+    site.play("security.md", "Secure a running cluster", before={
+        "echo $PASSWORD": restart_in_turn, "sed -i -e": move_the_application, "export": end_round_two, "ringbolt check": restart_in_turn})
+    writers[1].finish()
+    for writer in writers:
+        writer.assert_stored(site["node1"])
+    assert not any(listens(it.address(), site.ports[port]) for it in site.each("node[1-3]") for port in (9092, 9093, 9094))
+    site["node3"].stop()
+    site.sh("node1", "ringbolt config set --topic hits retention.ms=9d  # repeat")
+
+
+@scenario
+def rebuild_quorum(site: Site) -> None:
+    start_three(site)
+    for machine in site.each("node[1-2]"):
+        machine.stop()
+    for machine in site.each("node[1-2]"):
+        shutil.rmtree(machine.path("/var/lib/ringbolt/data"))
+    site.play("operations.md", "Rebuild a quorum")
+    assert_survives(site, dead="node3", asked="node1")
+
+
+@scenario
+def grow(site: Site) -> None:
+    first = site["node1"]
+    first.write(SETTINGS, (ROOT / "operate/package/ringbolt.properties").read_text() + "listeners=PLAINTEXT://127.0.0.1:9092\n")
+    first.sh("systemctl enable --now ringbolt")
+    site.sh("node1", "ringbolt cluster status  # repeat")
+    fill(first)
+    cluster_id = json.loads(first.sh("ringbolt cluster status --format json"))["id"]
+    install_three(site)
+    site.play("operations.md", "From one broker to three", edits={"THAT_ID": cluster_id})
+    assert_survives(site, dead="node1", asked="node2")
 
 
 def scrape(site: Site) -> None:

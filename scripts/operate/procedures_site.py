@@ -139,16 +139,16 @@ class Machine:
     def start_node(self) -> None:
         text = self.path(SETTINGS).read_text().replace("0.0.0.0", self.address()).replace("127.0.0.1", self.loopback)
         self.path("running.properties").write_text(f"{text}\nshards=1\nshards.pin=false\n")
-        self.start([BINARY, "--config", "running.properties"], self.address(), 9093)
+        self.start([BINARY, "--config", "running.properties"], self.address(), 9093, 9193, *[9092] * ("\ncontroller." not in text))
 
     def start_prometheus(self) -> None:
         self.start([self.site.home / "bin/prometheus", "--config.file=etc/prometheus/prometheus.yml", "--storage.tsdb.path=tsdb",
                     f"--web.listen-address={self.loopback}:{self.site.ports[9090]}"], self.loopback, 9090)
 
-    def start(self, command: list[Any], host: str, port: int) -> None:
+    def start(self, command: list[Any], host: str, *ports: int) -> None:
         with self.log.open("a") as log:
             process = self.process = subprocess.Popen(command, cwd=self.root, env=ENV, stdout=log, stderr=log)
-        until(lambda: process.poll() is not None or listens(host, self.site.ports[port]), f"the start of {self.name}")
+        until(lambda: process.poll() is not None or any(listens(host, self.site.ports[it]) for it in ports), f"the start of {self.name}")
         assert process.poll() is None, f"{self.name} has not started"
 
     def stop(self, how: signal.Signals = signal.SIGKILL) -> int | None:
@@ -165,7 +165,7 @@ class Site:
     def __init__(self, verbose: bool = False) -> None:
         self.home, self.verbose = Path(tempfile.mkdtemp(prefix="ringbolt-procedures.")), verbose
         self.machines: dict[str, Machine] = {}
-        self.ports = {port: free_port() for port in (9090, 9092, 9093, 9094, 9644)}
+        self.ports = {port: free_port() for port in (9090, 9092, 9093, 9094, 9192, 9193, 9194, 9644)}
         for path in "bin", "mnt/backup":
             (self.home / path).mkdir(parents=True)
         (self.home / "bin/ringbolt").symlink_to(BINARY)
