@@ -99,7 +99,9 @@ def read(cluster: Cluster, url: str) -> None:
         return str(cluster.run("consume", topic, "--schema-registry", url, *more))
 
     assert consume("avro", "-f", r"%k %s\n") == f'"bakery" {AVRO}\n\0\0\0\0\0\0\0\7 plain text\n \n'
-    assert consume("protobuf") == f"{PROTOBUF}\n"
+    # Karapace stores the map of a descriptor as a list of entries.
+    as_list = PROTOBUF.replace('{"box":2}', '[{"key":"box","value":2}]')
+    assert (said := consume("protobuf").strip()) == PROTOBUF or (sys.argv[1:] and said == as_list), said
     assert list(json.loads(consume("json")).items()) == [("z", 1), ("a", [True])]
     first, plain, _ = map(json.loads, consume("avro", "--format", "json").splitlines())
     assert (first["key"], first["value"], first["value_schema"]["format"]) == ("bakery", json.loads(AVRO), "Avro")
