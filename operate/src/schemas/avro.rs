@@ -1,25 +1,27 @@
 //! Avro as plain JSON: a union is its value, bytes are Base64, and a decimal is a string.
 
-use std::fmt;
+use std::collections::BTreeMap;
 
+use apache_avro::reader::datum::GenericDatumReader;
+use apache_avro::schema::{NamesRef, ResolvedSchema};
+use apache_avro::types::Value;
+use apache_avro::{BigDecimal, Schema, util};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use serde::de::{self, Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde_avro_fast::Schema;
-use serde_avro_fast::de::read::ReaderRead;
-use serde_avro_fast::de::{DeserializerConfig, DeserializerState};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::registry::Bundle;
 use super::worker::Parser;
 
 /// The deepest value, of which the main thread's stack takes several times as much.
-const DEPTH_MAX: usize = 1_000;
+const DEPTH_MAX: usize = 400;
 
-/// The parser knows no references. So the schema goes into a record whose first field defines them, in an array that
-/// is always empty.
+/// The schema goes into a record whose first field defines its references, in an array that is always empty. That way
+/// a schema may also be a bare name, or a union of names.
 pub(super) fn compile(bundle: &Bundle) -> Result<Parser, String> {
+    util::max_decode_recursion_depth(DEPTH_MAX);
     let parse = |text: &str| {
-        serde_json::from_str::<Value>(text).map_err(|error| format!("it is no JSON: {error}"))
+        serde_json::from_str::<serde_json::Value>(text)
+            .map_err(|error| format!("it is no JSON: {error}"))
     };
     let mut fields = Vec::new();
     for (at, (_, text)) in bundle.references.iter().enumerate() {
@@ -30,102 +32,77 @@ pub(super) fn compile(bundle: &Bundle) -> Result<Parser, String> {
         { "name": "references", "type": { "type": "array", "items": references } },
         { "name": "value", "type": parse(&bundle.text)? },
     ] });
-    let schema = whole.to_string().parse::<Schema>().map_err(|error| error.to_string())?;
-    Ok(Box::new(move |payload| {
-        #[derive(serde::Deserialize)]
-        struct Whole {
-            #[serde(rename = "references")]
-            _references: IgnoredAny,
-            value: Json,
-        }
-        let bytes = [&[0], payload].concat();
-        let (mut rest, mut config) = (&bytes[..], DeserializerConfig::new(&schema));
-        config.allowed_depth = DEPTH_MAX;
-        let mut reader = ReaderRead::new(&mut rest);
-        reader.max_alloc_size = bytes.len();
-        let whole =
-            Whole::deserialize(DeserializerState::with_config(reader, config).deserializer());
-        match whole.map_err(|error| format!("the bytes do not fit it: {error}"))? {
-            _ if !rest.is_empty() => Err(format!("{} bytes are left behind the value", rest.len())),
-            whole => Ok(whole.value.0),
+    let whole = Schema::parse_str(&whole.to_string()).map_err(|error| error.to_string())?;
+    Ok(Box::new(move |mut payload| {
+        let Schema::Record(record) = &whole else { unreachable!("it was parsed from a record") };
+        let schema = &record.fields[1].schema;
+        let resolved = ResolvedSchema::new(&whole).map_err(|error| error.to_string())?;
+        let names = resolved.get_names().clone();
+        let reader = GenericDatumReader::builder(schema).resolved_writer_schemata(resolved).build();
+        let value = reader.and_then(|reader| reader.read_value(&mut payload));
+        match value.map_err(|error| format!("the bytes do not fit it: {error}"))? {
+            _ if !payload.is_empty() => {
+                Err(format!("{} bytes are left behind the value", payload.len()))
+            }
+            value => text(value, schema, &names),
         }
     }))
 }
 
-/// The text of one value. Unlike [`Value`], it keeps the order of the fields.
-struct Json(String);
-
-impl Json {
-    fn of<E>(value: impl Into<Value>) -> Result<Json, E> {
-        Ok(Json(value.into().to_string()))
-    }
-
-    /// JSON has no number for infinity or NaN.
-    fn of_float<E>(text: String, is_finite: bool) -> Result<Json, E> {
-        if is_finite { Ok(Json(text)) } else { Json::of(text) }
-    }
+/// The JSON of a value, with the fields in their order. Only the schema knows the scale of a decimal.
+fn text(value: Value, schema: &Schema, names: &NamesRef<'_>) -> Result<String, String> {
+    Ok(match (value, schema) {
+        (value, Schema::Ref { name }) => {
+            text(value, names.get(name).ok_or_else(|| format!("it lacks {name}"))?, names)?
+        }
+        (Value::Union(at, value), Schema::Union(union)) => {
+            text(*value, &union.variants()[at as usize], names)?
+        }
+        (Value::Array(items), Schema::Array(array)) => {
+            let items = items.into_iter().map(|item| text(item, &array.items, names));
+            format!("[{}]", items.collect::<Result<Vec<_>, _>>()?.join(","))
+        }
+        (Value::Map(entries), Schema::Map(map)) => {
+            let sorted = BTreeMap::from_iter(entries).into_iter();
+            object(&mut sorted.map(|(name, value)| (name, value, &*map.types)), names)?
+        }
+        (Value::Record(fields), Schema::Record(record)) => {
+            let fields = fields.into_iter().zip(&record.fields);
+            object(&mut fields.map(|((name, value), field)| (name, value, &field.schema)), names)?
+        }
+        (Value::Decimal(digits), Schema::Decimal(decimal)) => {
+            let scale = i64::try_from(decimal.scale).map_err(|error| error.to_string())?;
+            json!(BigDecimal::new(digits.into(), scale).to_plain_string()).to_string()
+        }
+        (Value::BigDecimal(number), _) => json!(number.to_plain_string()).to_string(),
+        (Value::Float(number), _) => float(format!("{number:?}"), number.is_finite()),
+        (Value::Double(number), _) => float(format!("{number:?}"), number.is_finite()),
+        (Value::Bytes(bytes) | Value::Fixed(_, bytes), _) => {
+            json!(BASE64_STANDARD.encode(bytes)).to_string()
+        }
+        (Value::Duration(it), _) => format!(
+            r#"{{"months":{},"days":{},"milliseconds":{}}}"#,
+            u32::from(it.months()),
+            u32::from(it.days()),
+            u32::from(it.millis())
+        ),
+        (plain, _) => {
+            serde_json::Value::try_from(plain).map_err(|error| error.to_string())?.to_string()
+        }
+    })
 }
 
-impl<'de> Deserialize<'de> for Json {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Json, D::Error> {
-        from.deserialize_any(JsonVisitor)
-    }
+fn object(
+    entries: &mut dyn Iterator<Item = (String, Value, &Schema)>,
+    names: &NamesRef<'_>,
+) -> Result<String, String> {
+    let entries = entries.map(|(name, value, schema)| {
+        Ok(format!("{}:{}", json!(name), text(value, schema, names)?))
+    });
+    Ok(format!("{{{}}}", entries.collect::<Result<Vec<_>, String>>()?.join(",")))
 }
 
-struct JsonVisitor;
-
-impl<'de> Visitor<'de> for JsonVisitor {
-    type Value = Json;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("any value")
-    }
-
-    fn visit_unit<E: de::Error>(self) -> Result<Json, E> {
-        Json::of(())
-    }
-
-    fn visit_bool<E: de::Error>(self, value: bool) -> Result<Json, E> {
-        Json::of(value)
-    }
-
-    fn visit_i64<E: de::Error>(self, value: i64) -> Result<Json, E> {
-        Json::of(value)
-    }
-
-    fn visit_u64<E: de::Error>(self, value: u64) -> Result<Json, E> {
-        Json::of(value)
-    }
-
-    fn visit_f32<E: de::Error>(self, value: f32) -> Result<Json, E> {
-        Json::of_float(format!("{value:?}"), value.is_finite())
-    }
-
-    fn visit_f64<E: de::Error>(self, value: f64) -> Result<Json, E> {
-        Json::of_float(format!("{value:?}"), value.is_finite())
-    }
-
-    fn visit_str<E: de::Error>(self, value: &str) -> Result<Json, E> {
-        Json::of(value)
-    }
-
-    fn visit_bytes<E: de::Error>(self, value: &[u8]) -> Result<Json, E> {
-        Json::of(BASE64_STANDARD.encode(value))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Json, A::Error> {
-        let mut text = String::from("[");
-        while let Some(Json(item)) = items.next_element()? {
-            text.extend([if text.len() > 1 { "," } else { "" }, &item]);
-        }
-        Ok(Json(text + "]"))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Json, A::Error> {
-        let mut text = String::from("{");
-        while let Some((Json(name), Json(value))) = entries.next_entry()? {
-            text.extend([if text.len() > 1 { "," } else { "" }, &name, ":", &value]);
-        }
-        Ok(Json(text + "}"))
-    }
+/// JSON has no number for infinity or NaN.
+fn float(text: String, is_finite: bool) -> String {
+    if is_finite { text } else { json!(text).to_string() }
 }
