@@ -45,7 +45,7 @@ class Handler(BaseHTTPRequestHandler):
             case ["subjects", subject, "versions", version]:
                 wanted = {"subject": subject, "version": version}
             case _:
-                wanted = {"id": "none"}
+                return self.answer(404, {"error_code": 404, "message": "HTTP 404 Not Found"})
         found = [it for it in self.server.schemas if all(str(it[key]) == value for key, value in wanted.items())]
         self.answer(*((200, found[0]) if found else (404, {"error_code": 40403, "message": "Not found"})))
 

@@ -137,6 +137,7 @@ def variants(cluster: Cluster, registry: Registry) -> None:
     conf = {"schema.id.serializer": header_schema_id_serializer, "subject.name.strategy.type": "TOPIC"}
     value = AvroSerializer(SchemaRegistryClient({"url": registry.url}), json.dumps(ADDRESS), conf=conf)({"city": "Oslo"}, context)
     send(cluster, "header", value, headers=context.headers)
+    assert "not as a registry does" in cluster.run("consume", "header", "--schema-registry", f"{registry.url}/wrong", "--group", "g", code=1)
     registry.login = "reader:its password"
     assert "status 401" in cluster.run("consume", "header", "--schema-registry", registry.url, "--group", "g", code=1)
     client = cluster.home / "client.properties"
@@ -151,11 +152,13 @@ def bad_schemas(cluster: Cluster, registry: Registry) -> None:
     on_disk.write_text('syntax = "proto3"; message OnDisk { }')
     elsewhere = Registry()
     nulls = {"type": "array", "items": {"type": "array", "items": "null"}}
+    digits = {"type": "bytes", "logicalType": "decimal", "precision": 2**31 - 1, "scale": 2**31 - 1}
     cases: list[tuple[dict[str, Any], bytes, str]] = [
         ({"schema": "{"}, b"", "it is no JSON"),
         ({"schema": '"string"'}, b"\xfe\xff\xff\xff\x0f", "do not fit"),
         ({"schema": '"long"'}, b"\2\2", "1 bytes are left"),
-        ({"schema": json.dumps(nulls)}, b"\x08" + b"\x80\x80\x80\x80\x07\0" * 4 + b"\0", "too much memory or time"),
+        ({"schema": json.dumps(nulls)}, b"\x08" + b"\x80\x80\x80\x80\x07\0" * 4 + b"\0", "do not fit"),
+        ({"schema": json.dumps(digits)}, b"\2\1", "too much memory or time"),
         ({"schemaType": "PROTOBUF", "schema": "message A {" * 200_000}, b"\0", "recursion limit"),
         ({"schemaType": "PROTOBUF", "schema": f'import "{on_disk.name}"; message A {{ }}'}, b"\0", "not found"),
         ({"schemaType": "PROTOBUF", "schema": f'import "{on_disk}"; message A {{ }}'}, b"\0", "invalid"),

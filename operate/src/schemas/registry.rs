@@ -190,7 +190,10 @@ impl Registry {
                     };
                     return serde_json::from_slice(&body).map_err(unreadable);
                 }
-                Ok((404, _)) => return Err(Lookup::Unknown),
+                Ok((404, body)) if lacks_schema(&body) => return Err(Lookup::Unknown),
+                Ok((404, _)) => {
+                    format!("{url} answers with status 404, but not as a registry does")
+                }
                 Ok((status @ (401 | 403), _)) => {
                     format!("{url} answers with status {status}: check basic.auth.user.info")
                 }
@@ -201,6 +204,13 @@ impl Registry {
         }
         Err(Lookup::Failed(failure))
     }
+}
+
+/// Whether the body of a 404 has one of the registry's codes for a missing subject, version or schema. A proxy's or a
+/// wrong path's has none.
+fn lacks_schema(body: &[u8]) -> bool {
+    let body = serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
+    body["error_code"].as_u64().is_some_and(|code| code / 100 == 404)
 }
 
 fn read(path: &Path) -> Result<BTreeMap<String, String>, String> {

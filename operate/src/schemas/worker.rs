@@ -96,6 +96,8 @@ impl Process {
         // This path still leads to the running release after an upgrade has replaced its file.
         let mut command = Command::new("/proc/self/exe");
         command.arg(ARGUMENT).env_clear().stdin(input).stdout(output).stderr(Stdio::null());
+        // The allocator would reserve 1 GiB before the limit is set, and might use all of that.
+        command.env("MIMALLOC_ARENA_RESERVE", "32MiB");
         let (child, socket) = (command.spawn()?, BufReader::new(socket));
         Ok(Process { child, socket, defined: BTreeMap::new(), selected: None })
     }
