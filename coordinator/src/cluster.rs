@@ -30,7 +30,7 @@ pub mod tiers;
 pub mod usage;
 
 pub use broker::{Broker, DirectoryId, Endpoint, Incarnation};
-pub(crate) use partition::min_isr;
+pub(crate) use partition::{PARTITION_EPOCH_LEAP, min_isr};
 pub use partition::{Partition, PartitionEpoch, Replicas, nobody};
 pub use partitions::Partitions;
 

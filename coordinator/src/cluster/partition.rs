@@ -8,6 +8,32 @@ use engine::ids::{BrokerId, LeaderEpoch};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct PartitionEpoch(pub i32);
 
+/// More changes of one partition than the log of a lost quorum can have held. An epoch has room for 1,000 rebuilds.
+pub(crate) const PARTITION_EPOCH_LEAP: i32 = 1_000_000;
+/// More changes than a partition goes through between a rebuild and its next leader.
+const REBUILT_EPOCHS: i32 = 10_000;
+
+/// A rebuild of the quorum moves the epoch into a band at a multiple of the leap, and the next leader moves it out. So
+/// that state needs no record of its own.
+impl PartitionEpoch {
+    pub(crate) fn at_rebuild(self) -> PartitionEpoch {
+        PartitionEpoch((self.0 / PARTITION_EPOCH_LEAP + 2).saturating_mul(PARTITION_EPOCH_LEAP))
+    }
+
+    fn is_of_rebuild(self) -> bool {
+        self.0 >= PARTITION_EPOCH_LEAP && self.0 % PARTITION_EPOCH_LEAP < REBUILT_EPOCHS
+    }
+
+    /// The epoch of the next change.
+    pub(crate) fn next(self, has_leader: bool) -> PartitionEpoch {
+        let next = PartitionEpoch(self.0 + 1);
+        match has_leader && next.is_of_rebuild() {
+            true => PartitionEpoch(next.0 - next.0 % PARTITION_EPOCH_LEAP + REBUILT_EPOCHS),
+            false => next,
+        }
+    }
+}
+
 /// Brokers of one partition, in order of preference.
 pub type Replicas = Arc<[BrokerId]>;
 
@@ -62,6 +88,12 @@ impl Partition {
             leader_epoch: LeaderEpoch(0),
             epoch: PartitionEpoch(0),
         }
+    }
+
+    /// Whether it has had no leader since the quorum was rebuilt. Its ISR may be out of date then.
+    #[doc(hidden)]
+    pub fn is_unsure(&self) -> bool {
+        self.leader.is_none() && self.epoch.is_of_rebuild()
     }
 
     /// Takes over lists from `other` that are equal to its own, so that memory holds them once.

@@ -162,7 +162,7 @@ impl Target {
         if after == *before {
             return None;
         }
-        after.epoch.0 += 1;
+        after.epoch = before.epoch.next(after.leader.is_some());
         after.share(before);
         Some(after)
     }
@@ -243,7 +243,7 @@ impl Target {
             self.awaits_logs
                 && !is_proven
                 && self.replicas.len() > 1
-                && candidates.has_crashed(*one)
+                && (candidates.has_crashed(*one) || before.is_unsure())
         };
         let in_sync =
             |one: &BrokerId| isr.contains(one) && candidates.can_lead(*one) && !waits(one);

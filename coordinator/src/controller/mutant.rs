@@ -115,4 +115,6 @@ pub enum HealingMutant {
     RefusalIsDeath,
     /// The writes that wait at a leader when it resigns are left to time out.
     ResignedLeaderHolds,
+    /// After a rebuild of the quorum, one log is enough once the others are overdue.
+    StaleIsrBelieved,
 }

@@ -9,12 +9,10 @@ use engine::ids::{BrokerEpoch, BrokerId, ProducerId};
 
 use super::{EPOCH_LEAP_MIN, Refusal, Registration, Why, relocation};
 use crate::cluster::features::{FeatureRange, STARTED_UNCLEAN};
-use crate::cluster::{Broker, Cluster, Partition};
+use crate::cluster::{Broker, Cluster, PARTITION_EPOCH_LEAP, Partition};
 use crate::records::Record;
 
-/// More changes of one partition than a lost log can have held. An epoch has room for 2,000 such leaps.
-const PARTITION_EPOCH_LEAP: i32 = 1_000_000;
-/// The same for producer ids, of which a broker takes 1,000 at a time.
+/// More producer ids than a lost log can have given out. A broker takes 1,000 at a time.
 const PRODUCER_ID_LEAP: i64 = 1_000_000_000_000;
 /// Stands among the features of a broker that has not registered since the rebuild.
 const BEFORE_REBUILD: &str = "ringbolt.before.rebuild";
@@ -54,7 +52,7 @@ fn offline(before: &Partition) -> Partition {
         ..before.clone()
     };
     after.leader_epoch.0 = after.leader_epoch.0.saturating_add(PARTITION_EPOCH_LEAP);
-    after.epoch.0 = after.epoch.0.saturating_add(PARTITION_EPOCH_LEAP);
+    after.epoch = after.epoch.at_rebuild();
     after
 }
 

@@ -5,6 +5,9 @@
 //!
 //! **After a crash, logs are compared.** A damaged end of a journal looks like a torn write, so a replica cannot know that
 //! it is complete. Unless it has been in sync since, it is elected only here.
+//!
+//! **After a rebuild of the quorum, no timeout ends that wait.** The ISR may be out of date, so the one log that is there
+//! may lack any number of acknowledged records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +21,7 @@ use super::changes::Changes;
 use super::report::{DirState, LogEnd, LogReport, Report};
 use super::sweeps::{Cursor, Sweeps, Task};
 use super::{Controller, HealingMutant, Rules};
-use crate::cluster::{Cluster, Partition};
+use crate::cluster::{Cluster, Partition, min_isr};
 use crate::machine::Observed;
 use crate::records::Record;
 
@@ -175,14 +178,34 @@ impl Reports {
                 let report = self.of(cluster, replica)?.report.logs.get(&id);
                 report.filter(|it| it.leader_epoch == before.leader_epoch)
             };
+            let rules = Rules::of(topic, cluster, seen.config);
+            if !has_witnesses(before, &rules, report_of) {
+                continue;
+            }
             let Some(leader) = choose(before, report_of) else { continue };
             let target = Target::of(before, Election::Chosen(leader), seen.config.mutant);
-            let rules = Rules::of(topic, cluster, seen.config);
             if let Some(after) = target.settle(before, &rules, &Candidates::of(cluster)) {
                 changes.put(id, after);
             }
         }
     }
+}
+
+/// Whether the reported logs have all acknowledged records between them, as far as any has. After a rebuild, those may
+/// be on any `min.insync.replicas` of the replicas.
+fn has_witnesses<'r>(
+    partition: &Partition,
+    rules: &Rules,
+    report_of: impl Fn(BrokerId) -> Option<&'r LogReport>,
+) -> bool {
+    let Partition { replicas, isr, elr, .. } = partition;
+    let is_intact = |one: &&BrokerId| report_of(**one).is_some_and(|it| it.log.is_some());
+    let others = replicas.len() - min_isr(rules.min_insync_replicas, replicas.len());
+    !partition.is_unsure()
+        || rules.unclean_election
+        || is_active(HealingMutant::StaleIsrBelieved)
+        || replicas.iter().all(|one| report_of(*one).is_some())
+        || isr.iter().chain(&**elr).filter(is_intact).count() > others
 }
 
 /// The leader of a partition that has none, if enough replicas have reported.

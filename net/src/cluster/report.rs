@@ -72,8 +72,9 @@ async fn awaited_logs<E: NetEnv>(shard: &Shard<E>) -> BTreeMap<TopicPartition, L
     let has_crashed = |one: &BrokerId| {
         image.broker(*one).is_some_and(|it| !it.fenced && it.features.contains_key(STARTED_UNCLEAN))
     };
-    let is_awaited =
-        |it: &Partition| it.isr.iter().chain(&*it.elr).chain(&it.last_leader).any(has_crashed);
+    let is_awaited = |it: &Partition| {
+        it.is_unsure() || it.isr.iter().chain(&*it.elr).chain(&it.last_leader).any(has_crashed)
+    };
     let mut ids = Vec::new();
     for (id, since) in leaderless.borrow_mut().iter_mut() {
         match image.partition(id.topic, id.partition).is_some_and(is_awaited) {

@@ -4,17 +4,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use coordinator::cluster::features::STARTED_UNCLEAN;
-use coordinator::controller::{Heartbeat, Registration, Reply, Request};
+use coordinator::controller::{
+    HealingMutant, Heartbeat, LogEnd, LogReport, Registration, Reply, Report, Request,
+};
 use coordinator::metadata::rebuild::Survivor;
 use coordinator::observer::{ObserveError, Observer};
 use coordinator::quorum::Mutant;
 use engine::env::sim::End;
 use engine::env::{Env, Queue};
-use engine::ids::{BrokerEpoch, BrokerId, PartitionIndex};
+use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use futures_lite::future::poll_once;
 
 use super::{DIR, Three, create, options};
-use crate::controller::alone::registration;
+use crate::controller::alone::{registration, topic};
 use crate::kit;
 
 const BROKER: BrokerId = BrokerId(1);
@@ -24,7 +26,7 @@ fn join(three: &Three, from: usize, run: &Registration) -> BrokerEpoch {
     let (leader, reply) = three.ask_controller(from, || Request::RegisterBroker(run.clone()));
     let Reply::Registered(Ok(registered)) = reply else { panic!("{reply:?}") };
     let (epoch, reached) = (registered.epoch, three.metadata(leader).image().offset());
-    let beat = Heartbeat { broker: BROKER, epoch, reached, want_shutdown: false, clock: None };
+    let beat = Heartbeat { broker: run.id, epoch, reached, want_shutdown: false, clock: None };
     three.ask_controller(leader, || Request::Heartbeat(beat));
     epoch
 }
@@ -116,4 +118,55 @@ fn nothing_of_the_old_quorum_mixes_with_the_new_one() {
 #[test]
 fn a_survivor_that_forgets_the_lost_voters_is_caught() {
     assert!(!engine::mutants::with(Some(Mutant::ForgetLostVoters), || lost_voters_end(0)));
+}
+
+/// The leader of a partition with three replicas after a rebuild, each time that one of `ends` has reported a log with
+/// that end, and has waited long for the others.
+fn leaders_after_rebuild(seed: u64, min_isr: &str, ends: &[u64]) -> Vec<Option<i32>> {
+    let three = Three::start(seed);
+    for id in 1..=3 {
+        join(&three, 0, &registration(id));
+    }
+    let mut new = topic("hits", 1, 3);
+    new.overrides = vec![("min.insync.replicas".into(), Some(min_isr.into()))];
+    let topics = vec![new];
+    three.ask_controller(0, || Request::CreateTopics {
+        topics: topics.clone(),
+        validate_only: false,
+        by: None,
+    });
+    three.sim.run_for(Duration::from_secs(1));
+    (0..3).for_each(|at| three.end(at));
+    rebuild(&three, Duration::from_secs(10));
+    three.begin(2);
+    let report_and_look = |(broker, end): (i32, &u64)| {
+        // After its second start, nothing about the broker tells of the rebuild.
+        join(&three, 2, &registration(broker));
+        let (broker, epoch) = (BrokerId(broker), join(&three, 2, &registration(broker)));
+        let (metadata, partition) = (three.metadata(2), PartitionIndex(0));
+        let image = metadata.image();
+        let id = TopicPartition { topic: image.topic("hits").unwrap().id, partition };
+        let log = LogEnd::new(Offset::ZERO..Offset::new(*end), &[(LeaderEpoch(0), Offset::ZERO)]);
+        let leader_epoch = image.partition(id.topic, partition).unwrap().leader_epoch;
+        let (mut log, mut report) =
+            (LogReport::new(leader_epoch, Some(log), false), Report::new(broker, epoch));
+        log.is_overdue = true;
+        report.logs.insert(id, log);
+        three.nodes[2].run(async move { metadata.on_report(report) }).unwrap();
+        let reached = image.offset();
+        let beat = Heartbeat { broker, epoch, reached, want_shutdown: false, clock: None };
+        three.ask_controller(2, || Request::Heartbeat(beat));
+        three.metadata(2).image().partition(id.topic, partition).unwrap().leader.map(|it| it.0)
+    };
+    (1..).zip(ends).map(report_and_look).collect()
+}
+
+#[test]
+fn a_partition_waits_for_a_log_of_each_possible_isr() {
+    kit::each_seed(5, |seed| {
+        assert_eq!(leaders_after_rebuild(seed, "2", &[100, 200]), [None, Some(2)]);
+        assert_eq!(leaders_after_rebuild(seed, "1", &[100, 200, 300]), [None, None, Some(3)]);
+    });
+    let alone = || leaders_after_rebuild(0, "2", &[100]);
+    assert_eq!(engine::mutants::with(Some(HealingMutant::StaleIsrBelieved), alone), [Some(1)]);
 }
