@@ -103,9 +103,12 @@ impl<E: Env> StoredLog<E> {
     pub async fn rebuild(self, snapshot: &[u8]) -> io::Result<()> {
         let Found { facts, snapshots, log, .. } = &self.found;
         let logged = self.members.nodes().filter_map(|(id, it)| Some((id.0, it.directory?.0)));
-        let own = facts.directory();
+        let (logged, own) = (Vec::from_iter(logged), facts.directory());
         let is_lost = |it: &(i32, [u8; 16])| it.1 != own.0 && !is_active(Mutant::ForgetLostVoters);
-        for (id, directory) in logged.chain(facts.peers()).filter(is_lost) {
+        // Another directory of a member has replaced a lost disk, and is empty.
+        let is_new = |it: &(i32, [u8; 16])| logged.iter().any(|member| member.0 == it.0);
+        let met = facts.peers().into_iter().filter(|it| !is_new(it));
+        for (id, directory) in logged.iter().copied().chain(met).filter(is_lost) {
             let ended = PeerV2 { id, directory, run: u64::MAX, word: 0 };
             facts.save_peer(ended, usize::MAX, |_| true).await?;
         }
