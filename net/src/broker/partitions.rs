@@ -35,7 +35,7 @@ use tiering::archive::Archive;
 
 use crate::broker::concurrency::bounded;
 use crate::broker::context::ShardContext;
-use crate::broker::files::{discard, discarded, remove_files, set_aside};
+use crate::broker::files::{discard, discarded, keep_as, remove_files, set_aside};
 use crate::broker::log_dirs::{Twice, range_of};
 use crate::broker::lost::{Defect, Opened};
 use crate::broker::peers::Peers;
@@ -572,12 +572,14 @@ impl<E: NetEnv> Partitions<E> {
         }
     }
 
+    fn is_assigned(&self, id: TopicPartition) -> bool {
+        let image = self.cx.image();
+        let known = image.partition(id.topic, id.partition);
+        known.is_some_and(|known| known.replicas.contains(&self.cx.options().me))
+    }
+
     async fn remove_stale(self: &Rc<Self>, id: TopicPartition) {
-        let is_wanted = || {
-            let image = self.cx.image();
-            let known = image.partition(id.topic, id.partition);
-            known.is_some_and(|known| known.replicas.contains(&self.cx.options().me))
-        };
+        let is_wanted = || self.is_assigned(id);
         // This watch is never closed.
         let _ = self.cx.phase.prepared.reach(1).await;
         let Some(taken) = self.take_out(id, || !self.stale.has(id)).await else { return };
@@ -589,6 +591,27 @@ impl<E: NetEnv> Partitions<E> {
         if is_wanted() {
             let _ = self.get(id).await;
         }
+    }
+
+    /// Moves a copy that the metadata does not assign to this broker out of the way, for good. Returns whether that is
+    /// settled.
+    pub(crate) async fn keep_stray(self: &Rc<Self>, id: TopicPartition) -> bool {
+        let is_wanted = || self.is_assigned(id);
+        let keep = async |env: &E, dir: &Path| {
+            let kept = keep_as(env, dir, "", "stray").await?;
+            let image = self.cx.image();
+            let topic = image.topic_by_id(id.topic).map_or("", |it| &*it.name);
+            tracing::warn!(dir = %kept.display(), topic, partition = %id.partition,
+                "the rebuilt quorum does not know this copy, and it may be the only one: see \"Rebuild a quorum\" in the manual");
+            Ok(())
+        };
+        let Some(taken) = self.take_out(id, is_wanted).await else { return true };
+        let is_kept = self.vacate(id, keep).await.is_ok();
+        drop(taken);
+        if is_wanted() {
+            let _ = self.get(id).await;
+        }
+        is_kept
     }
 
     /// The topic is gone from the image: no new request may reach its partitions. `purge` removes

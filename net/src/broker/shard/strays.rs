@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coordinator::quorum::rebuild::rebuilds_at;
 use engine::ids::{TopicId, TopicPartition};
 use futures_lite::future;
 
@@ -16,6 +17,7 @@ use crate::env::NetEnv;
 /// Runs on shard 0, once in `every`.
 ///
 /// A whole copy stays, and the log names it. The metadata may be an old backup, and that copy the only one.
+/// In a rebuilt quorum it also gets another name: if a lost move were repeated, it would follow an empty leader.
 pub async fn sweep<E: NetEnv>(shard: Shard<E>, every: Duration) {
     let _ = shard.metadata.image_offset.reach(1).await;
     let _ = shard.phase.prepared.reach(1).await;
@@ -47,6 +49,7 @@ async fn find_kept<E: NetEnv>(shard: &Shard<E>) -> bool {
 /// Returns whether there may be any left.
 async fn finish_removals<E: NetEnv>(shard: &Shard<E>) -> bool {
     let (me, mut is_unsure) = (shard.options().me, false);
+    let is_rebuilt = rebuilds_at(shard.image().offset()) > 0;
     let (mut whole, mut partial) = (BTreeMap::new(), BTreeSet::new());
     for (dir, _) in shard.stores.usable() {
         let found = stored(shard.env(), dir).await;
@@ -57,16 +60,30 @@ async fn finish_removals<E: NetEnv>(shard: &Shard<E>) -> bool {
                 Some(known) if known.replicas.contains(&me) => {}
                 Some(_) if is_whole => _ = whole.insert(id, partition_dir(dir, id)),
                 Some(_) => _ = partial.insert(id),
+                None if is_whole && is_rebuilt && image.topic_by_id(id.topic).is_some() => {
+                    whole.insert(id, partition_dir(dir, id));
+                }
                 None => {}
             }
         }
+    }
+    // A listing that failed may have missed a whole copy.
+    partial.retain(|id| !is_unsure && !whole.contains_key(id));
+    if is_rebuilt && !whole.is_empty() {
+        let rename = async |shard: &Shard<E>, ids: Vec<TopicPartition>| {
+            let mut renamed = Vec::new();
+            for id in ids {
+                renamed.push(shard.partitions().keep_stray(id).await);
+            }
+            renamed
+        };
+        let ids = Vec::from_iter(std::mem::take(&mut whole).into_keys());
+        is_unsure |= shard.scatter(ids, |id| *id, rename).await.contains(&false);
     }
     for dir in whole.values() {
         tracing::warn!(dir = %dir.display(),
             "a copy is not assigned to this broker, and stays: if the metadata is an old backup, it may be the only one");
     }
-    // A listing that failed may have missed a whole copy.
-    partial.retain(|id| !is_unsure && !whole.contains_key(id));
     let strays = Vec::from_iter(partial);
     let has_any = is_unsure || !strays.is_empty();
     let give_up = async |shard: &Shard<E>, ids: Vec<TopicPartition>| {

@@ -58,12 +58,22 @@ pub(crate) async fn set_aside<E: Env>(
     proven: Option<Proven>,
 ) -> io::Result<()> {
     let state = proven.map_or(String::new(), |it| format!("{}-{}.", it.end.value(), it.epoch.0));
-    let (mut kept, mut number) = (dir.with_extension(format!("{state}damaged")), 1);
+    keep_as(env, dir, &state, "damaged").await.map(drop)
+}
+
+/// Gives a copy a name that is still free and ends with `kind`. Returns its path.
+pub(crate) async fn keep_as<E: Env>(
+    env: &E,
+    dir: &Path,
+    state: &str,
+    kind: &str,
+) -> io::Result<PathBuf> {
+    let (mut kept, mut number) = (dir.with_extension(format!("{state}{kind}")), 1);
     while size(env, &kept).await?.is_some() {
         number += 1;
-        kept = dir.with_extension(format!("{state}{number}.damaged"));
+        kept = dir.with_extension(format!("{state}{number}.{kind}"));
     }
-    rename(env, dir, &kept).await
+    rename(env, dir, &kept).await.map(|()| kept)
 }
 
 /// The bytes of a directory's files, if it is there.

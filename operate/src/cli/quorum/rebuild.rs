@@ -64,8 +64,9 @@ impl Rebuild {
             survivor.rebuild().await?;
             output::say(format!(
                 "Node {me} is the only voter now. Its former log is kept in {}.\n\
-                 Start it. Start the lost controllers without their `metadata` directories, and all brokers anew.\n\
-                 Then give the controllers their votes: ringbolt quorum add HOST:PORT HOST:PORT",
+                 Start all nodes, the lost controllers without their `metadata` directories. A partition waits for its brokers.\n\
+                 Then give the controllers their votes: ringbolt quorum add HOST:PORT HOST:PORT\n\
+                 Then look for directories named *.stray on each broker: they may have the only copy of some records.",
                 copy.display()
             ))
         })?
@@ -107,7 +108,7 @@ fn losses(survivor: &Survivor<RealEnv>, me: BrokerId) -> String {
          Changes that those had committed without node {me} are lost:\n\
          - Topics and partitions that were created since are unknown. Their files stay on the brokers.\n\
          - Deleted topics, removed users, old passwords, ACLs and settings may be back.\n\
-         - A partition that was moved since is looked for on its former brokers.\n",
+         - A partition that was moved since is back on its former brokers, and may be empty there.\n",
         plural(cluster.topic_count(), "topic"),
         plural(cluster.partition_count(), "partition"),
         changed_at.map_or(String::new(), |at| format!(" Its last change is of {at}.")),
