@@ -156,7 +156,10 @@ fn status(flags: &Flags, connection: &Connection) -> Outcome {
     // A variable must not keep the command from the controllers, which answer when no broker does.
     let view = match controllers(flags) {
         _ if connection.has_flag() && flags.config.is_none() => brokers_view(connection)?,
-        Err(_) if connection.names_cluster() && flags.config.is_none() => brokers_view(connection)?,
+        Err(unnamed) if connection.names_cluster() && flags.config.is_none() => {
+            brokers_view(connection)
+                .map_err(|failed| format!("{unnamed}\n  A broker cannot tell either: {failed}"))?
+        }
         found => found.and_then(|(way, voters)| Ok(leaders_view(&way, &voters)?))?,
     };
     let known = |number: i64| (number >= 0).then_some(number);
@@ -192,7 +195,7 @@ fn with_request<T>(call: impl FnOnce(&DescribeQuorumRequest<'_>) -> T) -> T {
     call(&DescribeQuorumRequest { topics: (&topics).into() })
 }
 
-/// The leader's view or, without a leader, that of the first controller to respond.
+/// The leader's view or, without a leader, that of the controller that has come furthest.
 fn leaders_view(way: &Connector, voters: &[String]) -> Result<View, QuorumToolError> {
     let mut seen: Option<View> = None;
     let mut failed = String::new();
@@ -215,7 +218,8 @@ fn leaders_view(way: &Connector, voters: &[String]) -> Result<View, QuorumToolEr
                 let endpoints = view.members.iter().rev().map(|member| member.endpoint.clone());
                 next.splice(0..0, endpoints.flatten());
                 next.extend(leader.and_then(|leader| leader.endpoint.clone()));
-                seen = seen.or(Some(view));
+                let progress = |it: &View| (it.term, it.responder().map(|own| own.end));
+                seen = seen.filter(|it| progress(it) >= progress(&view)).or(Some(view));
             }
             Err(error) => _ = write!(failed, "{endpoint}: {error}; "),
         }
