@@ -463,7 +463,7 @@ impl Layers {
             self.warnings.extend(unknown_hosts.into_iter().map(left_out));
             if let Err(reason) = row.apply(&mut config, &text) {
                 let message = format!("{} cannot be `{}`: {reason}", row.name, given.text);
-                self.problem(given.source.clone(), message);
+                self.problem(given.source.clone(), trust::hide_logins(&message));
             }
         }
         if let Err(reason) = config.connections.check() {

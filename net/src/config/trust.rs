@@ -29,6 +29,22 @@ pub fn is_per_listener(name: &str) -> bool {
     rows::OF_LISTENER.iter().chain(rows::OF_MECHANISM).any(|row| row.name == name)
 }
 
+/// The text without the logins that its URLs carry before an `@`.
+#[doc(hidden)]
+pub fn hide_logins(text: &str) -> String {
+    let mut parts = text.split("://");
+    let mut hidden = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        // A password may have any sign, also one that should be escaped.
+        let word = part.split(char::is_whitespace).next().unwrap_or_default();
+        match word.rfind('@') {
+            Some(at) => hidden.extend(["://[hidden]", &part[at..]]),
+            None => hidden.extend(["://", part]),
+        }
+    }
+    hidden
+}
+
 /// Whether the value of a key is never shown: Kafka's type PASSWORD.
 pub fn is_secret(key: &str) -> bool {
     [

@@ -36,7 +36,7 @@ impl Secrets {
         Secrets(all)
     }
 
-    /// The text without them. A secret does not count where it is only a part of a word.
+    /// The text without them, and without the logins of URLs. A secret does not count where it is only a part of a word.
     pub fn hide(&self, mut text: String) -> String {
         let is_of_word = |c: char| c.is_alphanumeric() || c == '_';
         for secret in &self.0 {
@@ -50,7 +50,7 @@ impl Secrets {
             }
             text = hidden + &text[copied..];
         }
-        text
+        trust::hide_logins(&text)
     }
 }
 
@@ -81,5 +81,9 @@ fn passwords_go_and_the_words_around_them_stay() {
     assert_eq!(
         secrets.hide("node `a b=c` pw, upward s3cret /data web:t0ken".into()),
         "node `[hidden]` [hidden], upward [hidden] /data web:[hidden]"
+    );
+    assert_eq!(
+        secrets.hide("`http://a:b/c@d@one:1/x,https://k:s@two` http://three/ me@four".into()),
+        "`http://[hidden]@one:1/x,https://[hidden]@two` http://three/ me@four"
     );
 }
