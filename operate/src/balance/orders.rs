@@ -79,7 +79,13 @@ impl Orders {
         Ok(configs.first().and_then(|it| Orders::decode(it.value.as_ref()?)))
     }
 
-    /// Has broker `id` keep the present orders. An error means that it does not: it may be Kafka, or older than 0.3.
+    /// Whether broker `id` knows the setting. Kafka does not, but would store it, and never show it again.
+    pub fn can_keep(admin: &mut Admin, id: i32) -> Result<bool> {
+        let configs = only(admin.configs_of(&[Resource::Broker(id)], Some(&[DRAINED_ORDERS]))?)?;
+        Ok(configs.iter().any(|it| it.name == DRAINED_ORDERS))
+    }
+
+    /// Has broker `id` keep the present orders.
     pub fn save(admin: &mut Admin, layout: &Layout, id: i32) -> Result<()> {
         let drained = layout.brokers.iter().filter(|(_, broker)| broker.is_cordoned);
         let earlier = drained

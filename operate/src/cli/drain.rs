@@ -10,6 +10,7 @@ use crate::admin::Admin;
 use crate::balance::drain::{self, Blocker};
 use crate::balance::layout::Layout;
 use crate::balance::orders::Orders;
+use crate::balance::plan::Plan;
 use crate::balance::{BalanceError, execute, throttle};
 use crate::units;
 
@@ -45,6 +46,15 @@ impl Drain {
             )
             .into());
         } else if self.undo {
+            // The orders stay until an undo is complete. Without them, it may have been interrupted.
+            if is_up
+                && layout.is_open(id)
+                && Orders::can_keep(admin, id)?
+                && Orders::load(admin, id)?.is_none()
+            {
+                let text = format!("Broker {id} is not drained, so nothing was changed.");
+                return connection.show(&as_json(&Plan::new(layout)), text);
+            }
             return self.undo(connection, admin);
         } else if !is_up && !self.replicas {
             return Err(format!(
@@ -92,11 +102,18 @@ impl Drain {
         if self.replicas {
             // A broker that cannot keep any may refuse the name.
             _ = Orders::forget(admin, id);
-        } else if !was_drained && let Err(error) = Orders::save(admin, layout, id) {
-            _ = Orders::forget(admin, id);
-            output::note(format!(
-                "Broker {id} cannot keep the replica orders, so --undo will choose new ones ({error})."
-            ));
+        } else if !was_drained {
+            let saved = match Orders::can_keep(admin, id) {
+                Ok(false) => Err("it is Kafka, or older than 0.3".to_owned()),
+                // A broker that is down cannot say, and the controller stores the setting.
+                _ => Orders::save(admin, layout, id).map_err(|error| error.to_string()),
+            };
+            if let Err(why) = saved {
+                _ = Orders::forget(admin, id);
+                output::note(format!(
+                    "Broker {id} cannot keep the replica orders, so --undo will choose new ones ({why})."
+                ));
+            }
         }
     }
 
