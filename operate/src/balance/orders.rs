@@ -7,6 +7,7 @@ use std::io::{Read as _, Write as _};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coordinator::cluster::DRAINED_ORDERS;
 use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
+use net::wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{Layout, Partition};
@@ -79,10 +80,12 @@ impl Orders {
         Ok(configs.first().and_then(|it| Orders::decode(it.value.as_ref()?)))
     }
 
-    /// Whether broker `id` knows the setting. Kafka does not, but would store it, and never show it again.
+    /// Whether broker `id` knows the setting, which came with its byte counts. Kafka would store it, and never show it.
     pub fn can_keep(admin: &mut Admin, id: i32) -> Result<bool> {
-        let configs = only(admin.configs_of(&[Resource::Broker(id)], Some(&[DRAINED_ORDERS]))?)?;
-        Ok(configs.iter().any(|it| it.name == DRAINED_ORDERS))
+        match admin.client_bytes(id) {
+            Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => Ok(false),
+            counts => counts.map(|it| it.is_some()),
+        }
     }
 
     /// Has broker `id` keep the present orders.

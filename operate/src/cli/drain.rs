@@ -105,7 +105,6 @@ impl Drain {
         } else if !was_drained {
             let saved = match Orders::can_keep(admin, id) {
                 Ok(false) => Err("it is Kafka, or older than 0.3".to_owned()),
-                // A broker that is down cannot say, and the controller stores the setting.
                 _ => Orders::save(admin, layout, id).map_err(|error| error.to_string()),
             };
             if let Err(why) = saved {
