@@ -1,6 +1,6 @@
 //! Removes the objects of topics that no cluster has any more, such as the origins of restored ones.
 //!
-//! A topic's directories go only if no cluster shows that it [runs](crate::presence), and of those only the objects that
+//! A topic's directories go only if no cluster shows that it runs (see `presence`), and of those only the objects that
 //! nothing leads to: neither an entry of this cluster, nor the newest seal of any topic that stays in the bucket.
 
 use std::cell::RefCell;
