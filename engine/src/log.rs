@@ -14,7 +14,7 @@
 //! settings say so. The rooms: `writer` (putting batches into segments, rolling, the ways in which a
 //! device says no), `write_behind` (the same by way of the `cache`, with `writeback` and `segment_writer`),
 //! `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
-//! elsewhere), [`truncation`] (taking back the end), [`read`], [`time`] (lookups by timestamp),
+//! elsewhere), [`truncation`] (taking back the end), `cut_copy` (keeping that end), [`read`], [`time`] (lookups by timestamp),
 //! [`transactions`], `cursor` and `walk` (checking stored batches), [`scrub`] and [`repair`] (finding and mending damage),
 //! `files` (which stay open), [`recovery`] (open after a crash),
 //! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
@@ -65,6 +65,7 @@ mod aside;
 mod blocking;
 mod checkpoints;
 mod cursor;
+mod cut_copy;
 mod damage;
 mod files;
 mod holes;
@@ -88,6 +89,7 @@ mod writer;
 pub use crate::disk::{Disk, Volume};
 pub use aside::Aside;
 pub use compact::{Cleaner, CompactError, Compacted};
+pub use cut_copy::CutName;
 pub use mutant::Mutant;
 pub use observer::Observer;
 pub use outline::Outline;

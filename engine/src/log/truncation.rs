@@ -24,6 +24,7 @@
 use std::io;
 use std::rc::Rc;
 
+use super::cut_copy::CutCopy;
 use super::holes::Holes;
 use super::{Inner, Log, Mutant, Prefix, ReadError, State, Status};
 use crate::checkpoint::Checkpoint;
@@ -68,6 +69,13 @@ struct Cut<E: Env> {
     first_timestamp: Option<Timestamp>,
 }
 
+/// The fate of the batches that a truncation removes.
+#[derive(Clone, Copy)]
+enum Removed {
+    Deleted,
+    Kept,
+}
+
 /// The right to truncate: nothing is appended while it is held.
 struct Claim<E: Env>(Rc<Inner<E>>);
 
@@ -88,7 +96,13 @@ impl<E: Env> Log<E> {
     ///
     /// If a removed batch holds the log start, the log becomes empty and ends where it starts.
     pub async fn truncate_to(&self, offset: Offset) -> Result<Offset, TruncateError> {
-        self.work(async move |log| log.truncate_to(offset).await).await
+        self.work(async move |log| log.truncate_to(offset, Removed::Deleted).await).await
+    }
+
+    /// Like [`Log::truncate_to`], but keeps the removed batches in a directory beside the log's: see [`super::CutName`].
+    /// Fails without a change if the volume has no room for the rest of the segment in which the cut lies.
+    pub async fn set_aside_from(&self, offset: Offset) -> Result<Offset, TruncateError> {
+        self.work(async move |log| log.truncate_to(offset, Removed::Kept).await).await
     }
 
     /// Drops everything; the log is empty then, and starts and ends at `offset`, wherever that
@@ -165,7 +179,7 @@ impl<E: Env> Inner<E> {
         forgotten.inspect_err(|error| self.fail("writing the journal of", error))
     }
 
-    async fn truncate_to(&self, offset: Offset) -> Result<Offset, TruncateError> {
+    async fn truncate_to(&self, offset: Offset, removed: Removed) -> Result<Offset, TruncateError> {
         self.come_to_rest().await?;
         let turn = self.checkpoint_turns.take().await;
         self.state.borrow().ensure_at_work()?;
@@ -182,15 +196,21 @@ impl<E: Env> Inner<E> {
             return Ok(end);
         }
         let cut = self.find_cut(offset).await?;
+        let copy = match removed {
+            Removed::Deleted => None,
+            Removed::Kept => {
+                Some(Box::pin(self.begin_cut_copy(&cut.segment, cut.pos, cut.end)).await?)
+            }
+        };
         if cut.end < start {
             let limits = self.state.borrow().config.producer_limits();
-            self.empty(&turn, Prefix::new(limits, start, None)).await?;
+            self.empty(&turn, Prefix::new(limits, start, None), copy.as_ref()).await?;
             return Ok(start);
         }
         let end = cut.end;
         tracing::info!(dir = %self.dir.display(), %end, goes = self.state.borrow().end().since(end),
             "the log is truncated");
-        self.cut(&turn, cut).await?;
+        self.cut(&turn, cut, copy.as_ref()).await?;
         Ok(end)
     }
 
@@ -198,7 +218,7 @@ impl<E: Env> Inner<E> {
         self.come_to_rest().await?;
         let turn = self.checkpoint_turns.take().await;
         self.ensure_room_for_checkpoints().await?;
-        self.empty(&turn, prefix).await
+        self.empty(&turn, prefix, None).await
     }
 
     /// Finds the cut before the first batch that reaches `offset`, which lies inside the log.
@@ -281,7 +301,12 @@ impl<E: Env> Inner<E> {
     }
 
     /// Makes the log end at `cut`.
-    async fn cut(&self, turn: &Turn, cut: Cut<E>) -> Result<(), TruncateError> {
+    async fn cut(
+        &self,
+        turn: &Turn,
+        cut: Cut<E>,
+        copy: Option<&CutCopy>,
+    ) -> Result<(), TruncateError> {
         let producers = self.producers_at(cut.end).await?;
         let mut epochs = self.state.borrow().epochs.clone();
         if !self.shared.bounds.has(Mutant::KeepCutEpochs) {
@@ -323,7 +348,7 @@ impl<E: Env> Inner<E> {
         let removed = async {
             self.remove_indexes(&gone).await?;
             // The oldest of them is the one that is cut.
-            self.remove_from_the_end(&gone[1..]).await?;
+            self.remove_from_the_end(&gone[1..], copy).await?;
             file.resize(pos).await?;
             if !self.shared.bounds.has(Mutant::CutUnsynced) {
                 file.sync().await?;
@@ -334,7 +359,12 @@ impl<E: Env> Inner<E> {
     }
 
     /// Makes the log empty, at the end of `prefix`.
-    async fn empty(&self, turn: &Turn, prefix: Prefix) -> Result<(), TruncateError> {
+    async fn empty(
+        &self,
+        turn: &Turn,
+        prefix: Prefix,
+        copy: Option<&CutCopy>,
+    ) -> Result<(), TruncateError> {
         let (offset, epochs, producers) = (prefix.end(), prefix.epochs(), prefix.producers);
         let limits = self.state.borrow().config.producer_limits();
         let now = self.snapshot(&self.state.borrow(), 0);
@@ -378,7 +408,7 @@ impl<E: Env> Inner<E> {
         })?;
         let made = async {
             self.remove_indexes(&gone).await?;
-            self.remove_from_the_end(&gone).await?;
+            self.remove_from_the_end(&gone, copy).await?;
             self.insist(async || self.store_both(turn, anew.clone()).await).await?;
             self.insist(async || segment.create(&self.env, &self.dir).await).await?;
             *segment.index.borrow_mut() = Some(Index::new(self.interval()));
@@ -425,11 +455,18 @@ impl<E: Env> Inner<E> {
     }
 
     /// Removes segment files so that a crash leaves no gap.
-    async fn remove_from_the_end(&self, gone: &[Rc<Segment<E>>]) -> io::Result<()> {
+    async fn remove_from_the_end(
+        &self,
+        gone: &[Rc<Segment<E>>],
+        copy: Option<&CutCopy>,
+    ) -> io::Result<()> {
         let forwards = self.shared.bounds.has(Mutant::CutForwards);
         for at in 0..gone.len() {
             self.ensure_works()?;
             let segment = &gone[if forwards { at } else { gone.len() - 1 - at }];
+            if let Some(copy) = copy {
+                Box::pin(self.move_to_cut_copy(copy, segment)).await?;
+            }
             self.env.remove_if_there(&log_path(&self.dir, segment.base)).await?;
             self.sync_names().await?;
             self.env.turn().await;
