@@ -57,11 +57,24 @@ pub struct LeaderEpoch(pub i32);
 impl LeaderEpoch {
     /// A generation has 2^24 epochs: half a year of one election per second.
     const GENERATION_SHIFT: u32 = 24;
+    /// More clean elections than a replica misses while it has uncommitted records.
+    const UNCLEAN_LEAP: i32 = 1_000;
 
     /// Tells apart the clusters that have written to one log. An ordinary partition stays in generation 0.
     /// A mirror leads in a later generation than its source, so its own batches are known by their epoch.
     pub const fn generation(self) -> i32 {
         if self.0 < 0 { 0 } else { self.0 >> Self::GENERATION_SHIFT }
+    }
+
+    /// The epoch of a leader that may lack acknowledged records, after an election in this epoch. It leaps ahead, so
+    /// that a replica can tell, however late it returns.
+    pub const fn after_unclean_election(self) -> LeaderEpoch {
+        LeaderEpoch(self.0.saturating_add(Self::UNCLEAN_LEAP))
+    }
+
+    /// Whether such an election may lie between `earlier` and this epoch.
+    pub const fn has_leapt_since(self, earlier: LeaderEpoch) -> bool {
+        self.generation() == earlier.generation() && self.0 >= earlier.after_unclean_election().0
     }
 
     /// The first epoch of the next generation; `None` after the 127th.

@@ -12,16 +12,18 @@
 //! leader epoch are ignored (KAFKA-13207).
 //!
 //! A follower that is in sync or eligible never truncates committed records. An unclean election leaves no such
-//! follower, so a leader that asks for it has lost files.
+//! follower, so a leader that asks for it has lost files. Any other follower sets records aside before it truncates
+//! them, if it knows them to be committed, or if an unclean election has come since they were written.
 
 use std::time::Duration;
 
 use engine::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
+use engine::mutants::is_active;
 
 use crate::config::ReplicationConfig;
 use crate::divergence::{View, truncation};
 use crate::messages::{AnswerPart, FetchFault, FetchPart, Outcome, Position};
-use crate::mutant::Mutant;
+use crate::mutant::{CutMutant, Mutant};
 use crate::role::{Assignment, PartitionEpoch};
 
 /// The state of following one leader in one leader epoch.
@@ -33,6 +35,8 @@ pub struct Follower {
     /// At most the log's end. Falls only when the log is cut below it, which a clean election
     /// never asks for.
     high_watermark: Offset,
+    /// The high watermark before it fell for a truncation that is not done yet.
+    once_committed: Offset,
     /// Every replica has compacted everything below, by the last response in this version.
     cleaned: Offset,
     /// While the log ends here, it is committed and needs no comparison with the leader's.
@@ -62,6 +66,8 @@ pub enum Step {
     Idle,
     /// Truncate the log to this end, then call [`Follower::on_truncated`] and send the position.
     Truncate(Offset),
+    /// Truncate in the same way, but keep the removed records: they may have been acknowledged.
+    SetAside(Offset),
     /// Discard the log and restart it at this offset, then continue as after a truncation. The
     /// leader has deleted the records that follow this log's end.
     Restart(Offset),
@@ -84,6 +90,7 @@ impl Follower {
             epoch: assignment.leader_epoch,
             partition_epoch: assignment.partition_epoch,
             high_watermark,
+            once_committed: Offset::ZERO,
             cleaned: Offset::ZERO,
             agreed_end: None,
             truncating: false,
@@ -193,8 +200,9 @@ impl Follower {
                     return self.refuse_truncation(answer.id, to);
                 }
                 tracing::info!(epoch = %self.epoch, end = %view.end, %to, ?leader, "log is cut");
+                let keeps = self.may_be_acknowledged(to, view);
                 self.cut(to);
-                Step::Truncate(to)
+                if keeps { Step::SetAside(to) } else { Step::Truncate(to) }
             }
             Outcome::Failed(fault) => self.on_fault(*fault, view),
         }
@@ -205,6 +213,14 @@ impl Follower {
         tracing::info!(epoch = %self.epoch, end = %view.end, "an added replica is copied anew");
         (self.truncating, self.high_watermark) = (true, view.start);
         Step::Restart(view.start)
+    }
+
+    /// Whether the record at `offset`, which the leader lacks, may have been committed. Only an unclean election allows that.
+    fn may_be_acknowledged(&self, offset: Offset, view: &View<'_>) -> bool {
+        let written_in = view.epochs.epoch_at(offset);
+        let has_leapt = written_in.is_some_and(|epoch| self.epoch.has_leapt_since(epoch));
+        let is_committed = offset < self.high_watermark.max(self.once_committed);
+        is_committed || has_leapt && !is_active(CutMutant::KeepsOnlyKnownCommits)
     }
 
     fn refuse_truncation(&mut self, id: TopicPartition, to: Offset) -> Step {
@@ -222,6 +238,7 @@ impl Follower {
         if to < self.high_watermark {
             tracing::warn!(epoch = %self.epoch, high_watermark = %self.high_watermark, %to,
                 "the log is cut below what was committed: the leader was not in sync");
+            self.once_committed = self.once_committed.max(self.high_watermark);
             self.high_watermark = to;
         }
     }
@@ -274,6 +291,7 @@ impl Follower {
     /// committed, or the leader would not have deleted them.
     pub fn on_truncated(&mut self, start: Offset, end: Offset) {
         self.truncating = false;
+        self.once_committed = self.once_committed.min(end);
         self.high_watermark = self.high_watermark.clamp(start, end);
     }
 }

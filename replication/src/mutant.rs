@@ -111,3 +111,10 @@ impl Mutant {
         Mutant::ProducersInherited,
     ];
 }
+
+/// One bug in what a follower keeps of the records that it cuts off. A test switches one on with [`engine::mutants::with`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CutMutant {
+    /// After an unclean election, a follower keeps only the records that it knows to be committed.
+    KeepsOnlyKnownCommits,
+}

@@ -60,6 +60,7 @@ pub enum Accepted {
 /// A change that a log needs before it takes the leader's records. Each takes several syncs.
 enum Preparation {
     Truncate(Offset),
+    SetAside(Offset),
     Restart(Offset),
     /// A log with a tier restarts only at its frontier, where the producers are known.
     RestartAtTier(Result<Box<Prefix>, String>),
@@ -213,6 +214,7 @@ impl<E: Env> Partition<E> {
                 self.after(pause)
             }
             Step::Truncate(to) => self.pause_for(Preparation::Truncate(to)),
+            Step::SetAside(from) => self.pause_for(Preparation::SetAside(from)),
             Step::Restart(at) => self.pause_for(Preparation::Restart(at)),
             Step::Append if self.log().congested_journal().is_some_and(|it| it.is_stalled()) => {
                 self.after(STALLED_PAUSE)
@@ -343,6 +345,9 @@ impl<E: Env> Partition<E> {
         let cut = match preparation {
             Preparation::Truncate(to) => {
                 self.log().truncate_to(to).await.map(drop).map_err(Box::from)
+            }
+            Preparation::SetAside(from) => {
+                self.log().set_aside_from(from).await.map(drop).map_err(Box::from)
             }
             Preparation::Restart(at) => {
                 let restarted = self.log().restart_at(at).await;

@@ -146,7 +146,7 @@ fn carry_out(follower: &mut Side, epoch: LeaderEpoch, answer: &AnswerPart<Vec<En
             core.on_appended(answer.high_watermark, end);
             format!("took {}", entries.len())
         }
-        Step::Truncate(to) => {
+        Step::Truncate(to) | Step::SetAside(to) => {
             follower.log.truncate_to(to.value());
             let core = follower.replica.follower_mut().expect("follows");
             core.on_truncated(Offset::new(follower.log.start), to);

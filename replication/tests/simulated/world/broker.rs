@@ -387,7 +387,7 @@ impl Part {
                 let follower = self.replica.follower_mut().expect("just seen");
                 follower.on_appended(answer.high_watermark, end);
             }
-            Step::Truncate(to) => self.cutting = Some((at(to), false)),
+            Step::Truncate(to) | Step::SetAside(to) => self.cutting = Some((at(to), false)),
             Step::Restart(to) => self.cutting = Some((at(to), true)),
             Step::Reposition => return Some(None),
             Step::BackOff(pause, _) => return Some(Some(pause)),
