@@ -31,6 +31,7 @@ mod brokers;
 mod change;
 mod changes;
 mod clocks;
+mod comparison;
 mod configs;
 mod durability;
 mod elections;
@@ -113,7 +114,8 @@ impl Machine for Controller {
                 Reply::LostReplicas(isr::lose(seen, (broker, epoch), partitions, are_gone, records))
             }
             Request::ElectLeaders { kind, partitions } => {
-                Reply::ElectedLeaders(elections::elect(seen, kind, partitions, records))
+                let elected = elections::elect(seen, &soft.reports, kind, partitions, records);
+                Reply::ElectedLeaders(elected)
             }
             Request::AlterReassignments { partitions, keep_factor } => {
                 let altered = reassignments::alter(seen, partitions, keep_factor, records);

@@ -51,6 +51,15 @@ random_id! {
     DirectoryId
 }
 
+impl Incarnation {
+    /// This run as a copy of its directory lists it, if the copy was not made after a clean stop. Such a copy may lack
+    /// any of the run's writes, so it must not pass for the original.
+    pub fn copied(self) -> Incarnation {
+        const MARK: u128 = 0xC0B1_ED00;
+        Incarnation(self.0 >> 32 << 32 | MARK)
+    }
+}
+
 /// Where clients of one listener reach a broker.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Endpoint {

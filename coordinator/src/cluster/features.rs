@@ -69,9 +69,13 @@ pub const TIER_VERSION: &str = "tier.version";
 /// all releases store it with the registration.
 pub const UNSYNCED_BY_DEFAULT: &str = "ringbolt.unsynced.by.default";
 
-/// Listed in the same way by a broker whose last run did not stop cleanly. Its heartbeats report the logs that an
-/// election waits for.
+/// Listed in the same way by a broker whose last run did not stop cleanly. It is elected only after its log has
+/// been compared with others.
 pub const STARTED_UNCLEAN: &str = "ringbolt.started.unclean";
+
+/// Listed in the same way by a broker whose heartbeats report its log of each partition without a leader. Those of
+/// 0.3.0 report only after a crash or a rebuild of the quorum.
+pub const REPORTS_LOGS: &str = "ringbolt.reports.logs";
 
 /// Listed in the same way by each broker of a cluster, for its `inter.broker.listener.name`.
 #[doc(hidden)]

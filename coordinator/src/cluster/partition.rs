@@ -10,25 +10,26 @@ pub struct PartitionEpoch(pub i32);
 
 /// More changes of one partition than the log of a lost quorum can have held. An epoch has room for 1,000 rebuilds.
 pub(crate) const PARTITION_EPOCH_LEAP: i32 = 1_000_000;
-/// More changes than a partition goes through between a rebuild and its next leader.
-const REBUILT_EPOCHS: i32 = 10_000;
+/// More changes than an unsure partition goes through before its next leader.
+const UNSURE_EPOCHS: i32 = 10_000;
 
-/// A rebuild of the quorum moves the epoch into a band at a multiple of the leap, and the next leader moves it out. So
-/// that state needs no record of its own.
+/// The epoch of an [unsure](Partition::is_unsure) partition lies in a band at a multiple of the leap, and the next
+/// leader moves it out. So that state needs no record of its own.
 impl PartitionEpoch {
-    pub(crate) fn at_rebuild(self) -> PartitionEpoch {
+    /// The first epoch of a band that is at least a leap ahead.
+    pub(crate) fn unsure(self) -> PartitionEpoch {
         PartitionEpoch((self.0 / PARTITION_EPOCH_LEAP + 2).saturating_mul(PARTITION_EPOCH_LEAP))
     }
 
-    fn is_of_rebuild(self) -> bool {
-        self.0 >= PARTITION_EPOCH_LEAP && self.0 % PARTITION_EPOCH_LEAP < REBUILT_EPOCHS
+    fn is_unsure(self) -> bool {
+        self.0 >= PARTITION_EPOCH_LEAP && self.0 % PARTITION_EPOCH_LEAP < UNSURE_EPOCHS
     }
 
     /// The epoch of the next change.
     pub(crate) fn next(self, has_leader: bool) -> PartitionEpoch {
         let next = PartitionEpoch(self.0 + 1);
-        match has_leader && next.is_of_rebuild() {
-            true => PartitionEpoch(next.0 - next.0 % PARTITION_EPOCH_LEAP + REBUILT_EPOCHS),
+        match has_leader && next.is_unsure() {
+            true => PartitionEpoch(next.0 - next.0 % PARTITION_EPOCH_LEAP + UNSURE_EPOCHS),
             false => next,
         }
     }
@@ -90,10 +91,10 @@ impl Partition {
         }
     }
 
-    /// Whether it has had no leader since the quorum was rebuilt. Its ISR may be out of date then.
-    #[doc(hidden)]
+    /// Whether only the logs can tell which replica is complete. That is so from a rebuild of the quorum, or from the
+    /// start of its last complete replica on a copied directory, until it has a leader again.
     pub fn is_unsure(&self) -> bool {
-        self.leader.is_none() && self.epoch.is_of_rebuild()
+        self.leader.is_none() && self.epoch.is_unsure()
     }
 
     /// Takes over lists from `other` that are equal to its own, so that memory holds them once.

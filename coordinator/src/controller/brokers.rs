@@ -37,10 +37,12 @@ pub(super) fn register(
         None => loss_of_unregistered(&registration),
     };
     let known = cluster.broker(id);
+    let is_doubted =
+        lost == Loss::Recent && known.is_some_and(|it| is_only_doubted(it, &registration));
     let again = known.filter(|known| known.incarnation == registration.incarnation);
     let mut changes = Changes::new(seen);
     if again.is_none()
-        && let rest @ Some(_) = changes.return_with(from, id, lost)
+        && let rest @ Some(_) = changes.return_with(from, id, lost, is_doubted)
     {
         changes.record(records);
         known.into_iter().for_each(|known| liveness::exclude(known, records));
@@ -84,7 +86,10 @@ pub(super) fn register(
     }
     records.push(Record::BrokerRegistered(Arc::new(broker)));
     if again.is_none() {
-        if lost == Loss::Recent {
+        if is_doubted {
+            tracing::info!(broker = %id, "the directory of this broker may lack recent records: \
+                its logs are compared with those of the other replicas");
+        } else if lost == Loss::Recent {
             tracing::warn!(broker = %id, "the directory of this broker is an older copy, was unregistered or has a \
                 damaged journal: it is in sync with nothing, and copies from others what it has missed");
         }
@@ -109,7 +114,15 @@ fn loss(seen: Observed<'_, Controller>, known: &Broker, registration: &Registrat
     }
 }
 
-/// The same for a broker without a registration. Its runs are forgotten, so its directory may be any backup,
+/// Whether a directory that does not follow the last registered run may have all records nevertheless: it is a copy
+/// from the time of that run, or the metadata has lost the later runs.
+fn is_only_doubted(known: &Broker, registration: &Registration) -> bool {
+    let copied = known.incarnation.copied();
+    let is_copy_of_last_run = registration.previous.as_ref().is_some_and(|it| it.contains(&copied));
+    registration.lost < Loss::Recent && (is_copy_of_last_run || rebuild::is_pending(known))
+}
+
+/// The data that a broker without a registration has lost. Its runs are forgotten, so its directory may be any backup,
 /// unless this very run has been registered before or the broker is the whole cluster.
 fn loss_of_unregistered(registration: &Registration) -> Loss {
     let Registration { previous, incarnation, directory, lost, .. } = registration;

@@ -8,7 +8,7 @@ use engine::ids::BrokerId;
 use engine::mutants::{armed, is_active};
 
 use super::{HealingMutant, Loss, Mutant, Rules};
-use crate::cluster::features::STARTED_UNCLEAN;
+use crate::cluster::features::{REPORTS_LOGS, STARTED_UNCLEAN};
 use crate::cluster::{Cluster, Partition, Replicas, min_isr, nobody};
 
 /// The brokers that may lead.
@@ -40,6 +40,11 @@ impl<'a> Candidates<'a> {
             && !is_active(HealingMutant::LogsNotCompared)
     }
 
+    /// Whether the broker reports its log of each partition without a leader.
+    pub fn reports_logs(&self, broker: BrokerId) -> bool {
+        self.cluster.broker(broker).is_some_and(|it| it.features.contains_key(REPORTS_LOGS))
+    }
+
     /// Whether the broker may keep leading partitions that no other broker can lead.
     fn can_stay(&self, broker: BrokerId) -> bool {
         let unfenced = self.cluster.broker(broker).is_some_and(|known| !known.fenced);
@@ -48,16 +53,18 @@ impl<'a> Candidates<'a> {
 }
 
 /// How a leader is chosen.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Election {
     /// The present one, else the first in sync, else the first eligible one.
     Usual,
     /// The first replica if it is in sync, else as usual.
     Preferred,
-    /// As usual, else any live replica.
+    /// As usual, else any live replica, if there are no logs to compare.
     Unclean,
     /// This replica, which is in sync or has been compared with the eligible ones.
     Chosen(BrokerId),
+    /// This replica, whose log is the best where none is known to be complete. No other stays eligible.
+    BestLog(BrokerId),
 }
 
 impl Election {
@@ -77,12 +84,14 @@ pub(super) struct Target {
     pub leaves: Option<BrokerId>,
     /// How much of this partition the leaving broker has lost.
     pub lost: Loss,
+    /// That loss is only possible. The broker is not counted on, but its log may turn out to be the best.
+    pub is_doubted: bool,
     /// The leader epoch is spent: a new one begins, even if the leader stays.
     pub spent: bool,
     /// A broker that leaves is no longer eligible either, unless it is the last of all.
     pub forgotten: bool,
     pub election: Election,
-    /// A replica that has crashed is not elected before its log has been compared: see [`super::reports`].
+    /// A replica that may lack records is not elected before its log has been compared: see [`super::comparison`].
     pub awaits_logs: bool,
     pub mutant: Option<Mutant>,
 }
@@ -104,6 +113,7 @@ impl Target {
             removing: partition.removing.to_vec(),
             leaves: None,
             lost: Loss::Nothing,
+            is_doubted: false,
             spent: false,
             forgotten: false,
             election,
@@ -145,6 +155,7 @@ impl Target {
             self.end_reassignment(|one| Some(one) == elected.leader);
             elr.retain(|one| self.replicas.contains(one));
         }
+        let doubted = self.doubted(before, &holders).filter(|_| elected.leader.is_none());
         let mut after = Partition {
             replicas: self.replicas.as_slice().into(),
             isr: elected.isr.as_slice().into(),
@@ -152,17 +163,22 @@ impl Target {
             adding: list(&self.adding),
             removing: list(&self.removing),
             leader: elected.leader,
-            last_leader: self.last_leader(before, elected.leader),
+            last_leader: doubted.or(self.last_leader(before, elected.leader)),
             leader_epoch: before.leader_epoch,
             epoch: before.epoch,
         };
-        if self.begins_leadership(before, &after) {
+        if !elected.clean && self.replicas.len() > 1 {
+            after.leader_epoch = before.leader_epoch.after_unclean_election();
+        } else if self.begins_leadership(before, &after) {
             after.leader_epoch.0 += 1;
         }
-        if after == *before {
+        if doubted.is_some() && !before.is_unsure() {
+            after.epoch = before.epoch.unsure();
+        } else if after == *before {
             return None;
+        } else {
+            after.epoch = before.epoch.next(after.leader.is_some());
         }
-        after.epoch = before.epoch.next(after.leader.is_some());
         after.share(before);
         Some(after)
     }
@@ -170,6 +186,14 @@ impl Target {
     /// Whether `one` has lost records of this partition that it had acknowledged.
     fn has_lost(&self, one: BrokerId) -> bool {
         self.lost != Loss::Nothing && self.leaves == Some(one)
+    }
+
+    /// The leaving broker, if it is in doubt and the logs have to decide: it counted as complete, and no sure `holders` remain.
+    fn doubted(&self, before: &Partition, holders: &[BrokerId]) -> Option<BrokerId> {
+        let one = self.leaves.filter(|_| self.is_doubted && self.replicas.len() > 1)?;
+        let was_last = before.isr.is_empty() && before.last_leader == Some(one);
+        let has_counted = was_last || before.isr.contains(&one) || before.elr.contains(&one);
+        (has_counted && (holders.is_empty() || before.is_unsure())).then_some(one)
     }
 
     /// Drops the removing replicas once all that stay are in sync (Kafka's
@@ -237,6 +261,11 @@ impl Target {
             let isr = if isr.contains(&leader) { isr } else { vec![leader] };
             return Elected { leader: Some(leader), isr, clean };
         }
+        if let Election::BestLog(leader) = self.election
+            && candidates.can_lead(leader)
+        {
+            return Elected { leader: Some(leader), isr: vec![leader], clean: false };
+        }
         // A broker leaves each ISR that has a leader when it registers, and a leader has taken it back.
         let waits = |one: &BrokerId| {
             let is_proven = before.leader.is_some() && self.isr.contains(one);
@@ -268,12 +297,16 @@ impl Target {
                 armed(self.mutant) == Some(Mutant::FencedLastLeader) || candidates.can_lead(*one);
             isr.is_empty() && elr.is_empty() && self.replicas.contains(one) && alive
         });
-        if isr.iter().chain(&elr).chain(&last).any(|one| candidates.can_lead(*one) && waits(one)) {
+        let alive = || self.replicas.iter().copied().filter(|one| candidates.can_lead(*one));
+        let is_compared = self.awaits_logs
+            && self.replicas.len() > 1
+            && alive().all(|one| candidates.reports_logs(one));
+        let is_awaited = |one: &BrokerId| candidates.can_lead(*one) && waits(one);
+        if is_compared || isr.iter().chain(&elr).chain(&last).any(is_awaited) {
             return Elected { leader: None, isr, clean: true };
         }
         // A replica that is still being added may have nothing at all.
-        let alive = self.replicas.iter().copied().filter(|one| candidates.can_lead(*one));
-        let anybody = || alive.min_by_key(|one| self.adding.contains(one));
+        let anybody = || alive().min_by_key(|one| self.adding.contains(one));
         let unclean =
             last.or_else(|| if self.election == Election::Unclean { anybody() } else { None });
         match unclean {

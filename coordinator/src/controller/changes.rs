@@ -114,9 +114,15 @@ impl<'a> Changes<'a> {
         })
     }
 
-    /// A broker begins another session; its last one ended with a loss.
+    /// A broker begins another session; its last one ended with a loss. See [`Target::is_doubted`].
     #[must_use]
-    pub fn return_with(&mut self, from: &Cursor, broker: BrokerId, lost: Loss) -> Option<Cursor> {
+    pub fn return_with(
+        &mut self,
+        from: &Cursor,
+        broker: BrokerId,
+        lost: Loss,
+        is_doubted: bool,
+    ) -> Option<Cursor> {
         let seen = self.seen;
         if seen.hard.usage().of(Measure::Load(broker)) == 0 {
             return None;
@@ -131,6 +137,7 @@ impl<'a> Changes<'a> {
         self.sweep(from, &candidates, concerns, |topic, _, before, rules| {
             Some(Target {
                 leaves,
+                is_doubted,
                 lost: match lost {
                     Loss::Unsynced if has_synced(topic) => Loss::Nothing,
                     lost => lost,

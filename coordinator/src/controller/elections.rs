@@ -4,8 +4,10 @@ use engine::ids::{PartitionIndex, TopicPartition};
 
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
+use super::comparison::Comparison;
+use super::reports::Reports;
 use super::{Controller, ElectionKind, Refusal, Rules, Why};
-use crate::cluster::Partition;
+use crate::cluster::{Cluster, Partition};
 use crate::machine::Observed;
 use crate::records::Record;
 
@@ -14,40 +16,29 @@ type Elected = Vec<(String, PartitionIndex, Result<(), Refusal>)>;
 
 pub(super) fn elect(
     seen: Observed<'_, Controller>,
+    reports: &Reports,
     kind: ElectionKind,
     partitions: Option<Vec<(String, PartitionIndex)>>,
     records: &mut Vec<Record>,
 ) -> Elected {
     let mut changes = Changes::new(seen);
-    let elected = match partitions {
-        Some(named) => named
-            .into_iter()
-            .map(|(topic, index)| {
-                let elected = elect_one(&mut changes, seen, kind, &topic, index);
-                (topic, index, elected)
-            })
-            .collect(),
-        None => elect_all(&mut changes, seen, kind),
-    };
+    let partitions = partitions.unwrap_or_else(|| all_that_need(seen.hard, kind));
+    let each = partitions.into_iter().map(|(topic, index)| {
+        let elected = elect_one(&mut changes, seen, reports, kind, &topic, index);
+        (topic, index, elected)
+    });
+    let elected = each.collect();
     changes.record(records);
     elected
 }
 
-fn elect_all(
-    changes: &mut Changes<'_>,
-    seen: Observed<'_, Controller>,
-    kind: ElectionKind,
-) -> Elected {
-    let mut elected = Elected::new();
-    for topic in seen.hard.topics() {
-        for (index, partition) in topic.partitions() {
-            if is_needed(kind, partition) {
-                let one = elect_one(changes, seen, kind, &topic.name, index);
-                elected.push((topic.name.to_string(), index, one));
-            }
-        }
+fn all_that_need(cluster: &Cluster, kind: ElectionKind) -> Vec<(String, PartitionIndex)> {
+    let mut all = Vec::new();
+    for topic in cluster.topics() {
+        let needy = topic.partitions().filter(|(_, partition)| is_needed(kind, partition));
+        all.extend(needy.map(|(index, _)| (topic.name.to_string(), index)));
     }
-    elected
+    all
 }
 
 fn is_needed(kind: ElectionKind, partition: &Partition) -> bool {
@@ -60,6 +51,7 @@ fn is_needed(kind: ElectionKind, partition: &Partition) -> bool {
 fn elect_one(
     changes: &mut Changes<'_>,
     seen: Observed<'_, Controller>,
+    reports: &Reports,
     kind: ElectionKind,
     name: &str,
     partition: PartitionIndex,
@@ -78,9 +70,11 @@ fn elect_one(
     }
     let election = match kind {
         ElectionKind::Preferred => Election::Preferred,
-        ElectionKind::Unclean => Election::Unclean,
+        ElectionKind::Unclean => {
+            unclean(&reports.comparison(seen.hard, id, before), seen.hard, before)?
+        }
     };
-    // An operator who asks for an unclean election waits for no comparison.
+    // An operator who asks for an unclean election waits for no replica that is down.
     let awaits_logs = kind == ElectionKind::Preferred;
     let target = Target { awaits_logs, ..Target::of(before, election, seen.config.mutant) };
     let rules = Rules::of(topic, seen.hard, seen.config);
@@ -99,5 +93,29 @@ fn elect_one(
                 "Eligible topic partition leaders are not available.",
             ),
         }),
+    }
+}
+
+/// The unclean election of a partition, once all its running replicas have reported their logs.
+fn unclean(
+    comparison: &Comparison<'_>,
+    cluster: &Cluster,
+    partition: &Partition,
+) -> Result<Election, Refusal> {
+    let candidates = Candidates::of(cluster);
+    let running = || partition.replicas.iter().copied().filter(|one| candidates.can_lead(*one));
+    let mut silent = running().filter(|one| !comparison.has_reported(*one)).peekable();
+    if silent.peek().is_none() || partition.replicas.len() == 1 {
+        return Ok(comparison.on_demand().unwrap_or(Election::Unclean));
+    }
+    match silent.find(|one| candidates.reports_logs(*one)) {
+        Some(silent) => {
+            let message = format!(
+                "Broker {silent} has not reported its log yet, and may have the most records. \
+                 Try again, or stop that broker to elect without it."
+            );
+            Err(Refusal::new(Why::EligibleLeadersNotAvailable, message))
+        }
+        None => Ok(Election::Unclean),
     }
 }

@@ -115,6 +115,8 @@ pub enum HealingMutant {
     RefusalIsDeath,
     /// The writes that wait at a leader when it resigns are left to time out.
     ResignedLeaderHolds,
-    /// After a rebuild of the quorum, one log is enough once the others are overdue.
+    /// After a rebuild of the quorum, the replicas in the survivor's ISR count as complete.
     StaleIsrBelieved,
+    /// Where no replica is known to be complete, the longest log leads, whatever its leader epoch.
+    LongestLogLeads,
 }

@@ -35,6 +35,11 @@ impl Past {
         }
     }
 
+    /// The directory has turned out to be a copy that was made while the broker ran, or after a crash.
+    pub fn on_hot_copy(&mut self) {
+        self.runs.iter_mut().for_each(|run| *run = run.copied());
+    }
+
     /// The runs before the present one.
     pub fn previous(&self) -> &[Incarnation] {
         self.runs.split_last().map_or(&[], |(_, previous)| previous)

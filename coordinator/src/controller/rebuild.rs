@@ -38,7 +38,7 @@ pub(crate) fn records(cluster: &Cluster) -> Vec<Record> {
     records
 }
 
-/// The partition without a leader. All replicas that were in sync or eligible can be elected.
+/// The partition without a leader. The replicas that were in sync or eligible stay listed until they report a loss.
 fn offline(before: &Partition) -> Partition {
     let isr = &before.isr[..before.isr.len().min(1)];
     let is_eligible = |one: &BrokerId| {
@@ -52,15 +52,20 @@ fn offline(before: &Partition) -> Partition {
         ..before.clone()
     };
     after.leader_epoch.0 = after.leader_epoch.0.saturating_add(PARTITION_EPOCH_LEAP);
-    after.epoch = after.epoch.at_rebuild();
+    after.epoch = after.epoch.unsure();
     after
+}
+
+/// Whether the broker has not registered since a rebuild. It may have had any number of runs that the metadata lacks.
+pub(super) fn is_pending(known: &Broker) -> bool {
+    known.features.contains_key(BEFORE_REBUILD)
 }
 
 /// Has the first run of a broker after a rebuild count as one after a crash. Refuses a run from before
 /// it, whose image may hold lost records.
 pub(super) fn admit(known: &Broker, registration: &mut Registration) -> Result<(), Refusal> {
     let is_same_run = known.incarnation == registration.incarnation;
-    let is_first = known.features.contains_key(BEFORE_REBUILD);
+    let is_first = is_pending(known);
     let has_run_before = is_same_run
         || registration.previous.as_ref().is_some_and(|it| it.contains(&registration.incarnation));
     if is_first && has_run_before {

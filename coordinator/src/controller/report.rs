@@ -76,7 +76,7 @@ pub struct Report {
     pub epoch: BrokerEpoch,
     /// Its directories that are not healthy.
     pub dirs: Vec<DirReport>,
-    /// Its replicas whose election may wait for a comparison.
+    /// Its replicas of partitions without a leader.
     pub logs: BTreeMap<TopicPartition, LogReport>,
 }
 

@@ -3,11 +3,7 @@
 //! **A sick directory steps aside.** Its partitions go to in-sync replicas that have reported progress *after* it has
 //! reported its trouble. So a stall that all share moves nothing, and neither does that of the last replica.
 //!
-//! **After a crash, logs are compared.** A damaged end of a journal looks like a torn write, so a replica cannot know that
-//! it is complete. Unless it has been in sync since, it is elected only here.
-//!
-//! **After a rebuild of the quorum, no timeout ends that wait.** The ISR may be out of date, so the one log that is there
-//! may lack any number of acknowledged records.
+//! **Where the ISR cannot be trusted, logs are compared**: see [`super::comparison`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,10 +14,11 @@ use engine::time::Instant;
 
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
-use super::report::{DirState, LogEnd, LogReport, Report};
+use super::comparison::Comparison;
+use super::report::{DirState, Report};
 use super::sweeps::{Cursor, Sweeps, Task};
 use super::{Controller, HealingMutant, Rules};
-use crate::cluster::{Cluster, Partition, min_isr};
+use crate::cluster::{Cluster, Partition};
 use crate::machine::Observed;
 use crate::records::Record;
 
@@ -85,6 +82,16 @@ impl Reports {
     /// The state of a replica's directory; healthy if the broker has not said.
     pub fn state_of(&self, cluster: &Cluster, broker: BrokerId, id: TopicPartition) -> DirState {
         self.of(cluster, broker).map_or(DirState::Healthy, |heard| heard.report.state_of(id))
+    }
+
+    /// The logs that the active replicas of a partition have reported.
+    pub fn comparison<'a>(
+        &'a self,
+        cluster: &Cluster,
+        id: TopicPartition,
+        partition: &'a Partition,
+    ) -> Comparison<'a> {
+        Comparison::new(partition, |replica| self.of(cluster, replica)?.report.logs.get(&id))
     }
 
     /// Acts on the report of an active broker.
@@ -174,137 +181,16 @@ impl Reports {
             let Some(before) = changes.partition(id).filter(|it| it.leader.is_none()) else {
                 continue;
             };
-            let report_of = |replica| {
-                let report = self.of(cluster, replica)?.report.logs.get(&id);
-                report.filter(|it| it.leader_epoch == before.leader_epoch)
-            };
             let rules = Rules::of(topic, cluster, seen.config);
-            if !has_witnesses(before, &rules, report_of) {
+            let (comparison, min_isr) =
+                (self.comparison(cluster, id, before), before.min_isr(rules.min_insync_replicas));
+            let Some(election) = comparison.automatic(min_isr, rules.unclean_election) else {
                 continue;
-            }
-            let Some(leader) = choose(before, report_of) else { continue };
-            let target = Target::of(before, Election::Chosen(leader), seen.config.mutant);
+            };
+            let target = Target::of(before, election, seen.config.mutant);
             if let Some(after) = target.settle(before, &rules, &Candidates::of(cluster)) {
                 changes.put(id, after);
             }
         }
-    }
-}
-
-/// Whether the reported logs have all acknowledged records between them, as far as any has. After a rebuild, those may
-/// be on any `min.insync.replicas` of the replicas.
-fn has_witnesses<'r>(
-    partition: &Partition,
-    rules: &Rules,
-    report_of: impl Fn(BrokerId) -> Option<&'r LogReport>,
-) -> bool {
-    let Partition { replicas, isr, elr, .. } = partition;
-    let is_intact = |one: &&BrokerId| report_of(**one).is_some_and(|it| it.log.is_some());
-    let others = replicas.len() - min_isr(rules.min_insync_replicas, replicas.len());
-    !partition.is_unsure()
-        || rules.unclean_election
-        || is_active(HealingMutant::StaleIsrBelieved)
-        || replicas.iter().all(|one| report_of(*one).is_some())
-        || isr.iter().chain(&**elr).filter(is_intact).count() > others
-}
-
-/// The leader of a partition that has none, if enough replicas have reported.
-fn choose<'r>(
-    partition: &Partition,
-    report_of: impl Fn(BrokerId) -> Option<&'r LogReport>,
-) -> Option<BrokerId> {
-    let Partition { replicas, isr, elr, last_leader, .. } = partition;
-    let has_holders = !(isr.is_empty() && elr.is_empty());
-    let is_eligible = |one: &BrokerId| match has_holders {
-        true => isr.contains(one) || elr.contains(one),
-        false => Some(*one) == *last_leader,
-    };
-    let reported = Vec::from_iter(replicas.iter().filter_map(|&one| Some((one, report_of(one)?))));
-    let eligible = || reported.iter().filter(|(one, _)| is_eligible(one));
-    let with_log = |&(one, report): &(BrokerId, &'r LogReport)| Some((one, report.log.as_ref()?));
-    if let Some((proven, _)) = eligible().filter(|(_, it)| it.is_proven).find_map(with_log) {
-        return Some(proven);
-    }
-    // A replica without a log cannot lead, and its election would exclude one that is yet to return.
-    let has_log = eligible().any(|(_, it)| it.log.is_some());
-    let is_any_absent = replicas.iter().any(|one| is_eligible(one) && report_of(*one).is_none());
-    // One fault cannot shorten two logs.
-    let is_enough = reported.len() == replicas.len()
-        || eligible().filter_map(with_log).count() >= 2
-        || eligible().any(|(_, it)| it.is_overdue) && (has_log || !is_any_absent);
-    if !is_enough {
-        return None;
-    }
-    // Of equal ones the last is taken, so they come in reverse.
-    let by_rank = |(_, log): &(BrokerId, &LogEnd)| log.rank();
-    let Some(best) = eligible().rev().filter_map(with_log).max_by_key(by_rank) else {
-        return eligible().next().map(|(one, _)| *one);
-    };
-    // Any other replica may have records that were never committed in place of some that were.
-    let longer = reported.iter().rev().filter_map(with_log).filter(|(_, log)| log.extends(best.1));
-    Some(longer.max_by_key(by_rank).unwrap_or(best).0)
-}
-
-#[cfg(test)]
-mod tests {
-    use engine::ids::{LeaderEpoch, Offset};
-
-    use super::*;
-
-    /// Broker 1 is the last in sync, and the `elr` are eligible. Each log is a list of epochs with their ends.
-    fn chosen(
-        elr: &[i32],
-        logs: [Option<&[(i32, u64)]>; 3],
-        edit: fn(&mut LogReport),
-    ) -> Option<i32> {
-        let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
-        let partition = Partition {
-            leader: None,
-            elr: ids(elr),
-            ..Partition::with_isr(ids(&[1, 2, 3]), ids(&[1]))
-        };
-        let reports = logs.map(|epochs| {
-            let epochs =
-                Vec::from_iter(epochs?.iter().map(|it| (LeaderEpoch(it.0), Offset::new(it.1))));
-            let end = epochs.last().map_or(Offset::ZERO, |it| it.1);
-            let log = LogEnd { start: Offset::ZERO, end, epochs };
-            let mut report = LogReport::new(LeaderEpoch(0), Some(log), false);
-            edit(&mut report);
-            Some(report)
-        });
-        choose(&partition, |one| reports[one.0 as usize - 1].as_ref()).map(|one| one.0)
-    }
-
-    #[test]
-    fn the_longest_log_leads_but_never_one_that_diverges() {
-        let (short, long): (&[_], &[_]) = (&[(1, 5)], &[(1, 9)]);
-        assert_eq!(chosen(&[2], [Some(short), Some(long), None], |_| {}), Some(2));
-        assert_eq!(chosen(&[2], [Some(long), Some(long), None], |_| {}), Some(1));
-        assert_eq!(chosen(&[], [Some(short), Some(short), Some(long)], |_| {}), Some(3));
-        assert_eq!(chosen(&[], [Some(&[]), Some(short), Some(&[])], |_| {}), Some(2));
-        assert_eq!(
-            chosen(&[], [Some(short), Some(&[(1, 5), (2, 6)]), Some(short)], |_| {}),
-            Some(2)
-        );
-        assert_eq!(
-            chosen(&[], [Some(short), Some(&[(1, 4), (2, 9)]), Some(short)], |_| {}),
-            Some(1)
-        );
-    }
-
-    #[test]
-    fn one_log_is_enough_only_if_it_is_proven_or_the_others_are_overdue() {
-        let log: &[_] = &[(1, 5)];
-        assert_eq!(chosen(&[2], [Some(log), None, Some(log)], |_| {}), None);
-        assert_eq!(chosen(&[2], [None, Some(log), None], |it| it.is_proven = true), Some(2));
-        assert_eq!(chosen(&[2], [None, Some(log), None], |it| it.is_overdue = true), Some(2));
-        assert_eq!(chosen(&[2], [None, None, Some(log)], |it| it.is_overdue = true), None);
-    }
-
-    #[test]
-    fn a_replica_without_a_log_waits_for_the_other_eligible_ones() {
-        let lost = |it: &mut LogReport| (it.log, it.is_overdue) = (None, true);
-        assert_eq!(chosen(&[2], [Some(&[]), None, None], lost), None);
-        assert_eq!(chosen(&[2], [Some(&[]), Some(&[]), None], lost), Some(1));
     }
 }

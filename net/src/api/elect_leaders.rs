@@ -1,13 +1,16 @@
 //! ElectLeaders: preferred or unclean leader elections on demand.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
-use coordinator::controller::{ElectionKind, Refusal, Reply, Request};
-use engine::ids::PartitionIndex;
+use coordinator::controller::{ElectionKind, Refusal, Reply, Request, Why};
+use coordinator::image::Image;
+use engine::ids::{BrokerId, PartitionIndex};
 
 use super::admin;
 use super::context::RequestContext;
+use crate::broker::deadline::{self, NoReply};
 use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
@@ -17,6 +20,9 @@ use crate::wire::elect_leaders::{
     TopicPartitions, UNCLEAN,
 };
 use crate::wire::{Array, DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
+
+/// The pause before an election is tried again. Reports come with each heartbeat.
+const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The outcome of one partition's election.
 type Elected = (String, PartitionIndex, Result<(), Refusal>);
@@ -43,18 +49,56 @@ pub async fn elect_leaders<E: NetEnv>(
             return Ok(context.encode(&refused(&request, ErrorCode::InvalidRequest, &message)));
         }
     };
-    let decision = Request::ElectLeaders { kind, partitions };
-    match ask_controller(shard, decision, request.timeout_ms).await {
-        Ok(Reply::ElectedLeaders(elected)) => Ok(context.encode(&ElectLeadersResponse {
+    match elect(shard, kind, partitions, request.timeout_ms).await {
+        Ok(elected) => Ok(context.encode(&ElectLeadersResponse {
             replica_election_results: by_topic(elected).into(),
             ..Default::default()
         })),
-        Ok(_) => unreachable!("a reply is of its request's kind"),
         Err(why) => {
             let (error_code, message) = (errors::of_no_reply(why), why.to_string());
             Ok(context.encode(&refused(&request, error_code, &message)))
         }
     }
+}
+
+/// Asks the controller, and asks again for the partitions whose replicas have yet to report their logs.
+async fn elect<E: NetEnv>(
+    shard: &Shard<E>,
+    kind: ElectionKind,
+    mut partitions: Option<Vec<(String, PartitionIndex)>>,
+    timeout_ms: i32,
+) -> Result<Vec<Elected>, NoReply> {
+    // The client must get the refusal before its own timeout.
+    let until = deadline::after(shard, timeout_ms / 2);
+    let mut all = Vec::new();
+    loop {
+        let decision = Request::ElectLeaders { kind, partitions };
+        let Reply::ElectedLeaders(elected) = ask_controller(shard, decision, timeout_ms).await?
+        else {
+            unreachable!("a reply is of its request's kind")
+        };
+        let (again, image) = (shard.env().now().after(REPORT_PAUSE), shard.image());
+        let (waiting, decided): (Vec<_>, Vec<_>) =
+            elected.into_iter().partition(|one| again < until && awaits_reports(&image, one));
+        let is_repeated = !all.is_empty();
+        all.extend(decided);
+        if waiting.is_empty() {
+            if is_repeated {
+                all.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
+            }
+            return Ok(all);
+        }
+        partitions = Some(waiting.into_iter().map(|(topic, index, _)| (topic, index)).collect());
+        shard.env().sleep_until(again).await;
+    }
+}
+
+/// Whether an unclean election was refused although a replica runs. Only a missing report causes that.
+fn awaits_reports(image: &Image, (topic, index, outcome): &Elected) -> bool {
+    let is_active = |one: &BrokerId| image.broker(*one).is_some_and(|it| it.is_active());
+    let partition = image.topic(topic).and_then(|it| it.partition(*index));
+    outcome.as_ref().is_err_and(|it| it.why == Why::EligibleLeadersNotAvailable)
+        && partition.is_some_and(|it| it.replicas.iter().any(is_active))
 }
 
 /// All partitions of a request, each with its topic's name; `None` if they are too many.

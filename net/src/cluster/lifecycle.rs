@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::cluster::features::{
-    COMPACTS_BY_DEFAULT, FEATURES, FeatureRange, HAS_BUCKET, HAS_MOVED, STARTED_UNCLEAN,
-    UNSYNCED_BY_DEFAULT, peer_listener,
+    COMPACTS_BY_DEFAULT, FEATURES, FeatureRange, HAS_BUCKET, HAS_MOVED, REPORTS_LOGS,
+    STARTED_UNCLEAN, UNSYNCED_BY_DEFAULT, peer_listener,
 };
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::controller::{
@@ -105,6 +105,7 @@ impl<E: NetEnv> Lifecycle<E> {
             registration.features.insert(HAS_BUCKET.into(), FeatureRange::OFF);
         }
         if let Some(quorum) = quorum {
+            registration.features.insert(REPORTS_LOGS.into(), FeatureRange::OFF);
             registration.features.insert(peer_listener(&quorum.peer_listener), FeatureRange::OFF);
         }
         if options.has_moved {

@@ -1,4 +1,4 @@
-//! Gathers the report that each heartbeat carries: sick directories, and the logs that an election waits for.
+//! Gathers the report that each heartbeat carries: sick directories, and the logs of partitions without a leader.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,7 @@ pub(super) async fn gather<E: NetEnv>(shard: &Shard<E>, epoch: BrokerEpoch) -> R
             report.dirs.push(DirReport::new(state, Some(partitions)));
         }
     }
-    report.logs = in_time(shard, until, awaited_logs(shard)).await.unwrap_or_default();
+    report.logs = in_time(shard, until, leaderless_logs(shard)).await.unwrap_or_default();
     report
 }
 
@@ -67,22 +67,24 @@ async fn placed_in<E: NetEnv>(shard: &Shard<E>, at: usize) -> BTreeSet<TopicPart
     all
 }
 
-async fn awaited_logs<E: NetEnv>(shard: &Shard<E>) -> BTreeMap<TopicPartition, LogReport> {
+async fn leaderless_logs<E: NetEnv>(shard: &Shard<E>) -> BTreeMap<TopicPartition, LogReport> {
     let (image, Leaderless(leaderless)) = (shard.image(), shard.state());
     let has_crashed = |one: &BrokerId| {
         image.broker(*one).is_some_and(|it| !it.fenced && it.features.contains_key(STARTED_UNCLEAN))
     };
-    let is_awaited = |it: &Partition| {
-        it.is_unsure() || it.isr.iter().chain(&*it.elr).chain(&it.last_leader).any(has_crashed)
+    // The others wait for a complete replica, or for an operator.
+    let awaits_logs = |it: &Partition| {
+        let has_only_last_leader = it.isr.is_empty() && it.last_leader.is_some();
+        it.is_unsure() || has_only_last_leader || it.isr.iter().chain(&*it.elr).any(has_crashed)
     };
-    let mut ids = Vec::new();
-    for (id, since) in leaderless.borrow_mut().iter_mut() {
-        match image.partition(id.topic, id.partition).is_some_and(is_awaited) {
-            true => ids.push(*id),
-            false => *since = None,
-        }
+    let ids = Vec::from_iter(leaderless.borrow().keys().copied());
+    let known = ids.iter().filter_map(|id| image.partition(id.topic, id.partition));
+    let awaiting = known.filter(|it| awaits_logs(it)).count();
+    shard.options().metrics.health.awaiting_logs.store(awaiting as u64, Ordering::Relaxed);
+    // The report of a fenced broker is not compared, so its wait has not begun.
+    if image.broker(shard.options().me).is_none_or(|me| me.fenced) {
+        leaderless.borrow_mut().values_mut().for_each(|since| *since = None);
     }
-    shard.options().metrics.health.awaiting_logs.store(ids.len() as u64, Ordering::Relaxed);
     if ids.is_empty() {
         return BTreeMap::new();
     }

@@ -119,7 +119,7 @@ impl Session {
             // The copy was taken while the broker ran, or after a kill: any data may be missing.
             tracing::warn!(dir = %dir.display(), "this directory is a copy that was not made after a \
                 clean stop: the broker copies from others what it may lack");
-            past.runs.clear();
+            past.on_hot_copy();
         }
         let succeeds = is_clean || lost == Loss::Nothing && !is_copy;
         let is_remounted = !is_clean && noted.mounts.is_some_and(|noted| noted != mounts);
@@ -343,7 +343,7 @@ mod tests {
             return;
         }
         let hot = begin(&copy).unwrap();
-        assert_eq!((hot.previous.as_deref(), hot.succeeds), (Some(&[][..]), false));
+        assert_eq!((hot.previous.as_deref(), hot.succeeds), (Some(&[run.copied()][..]), false));
         // After a clean stop, a copy is as good as the original.
         end(registered(&dir));
         fs::copy(&file, copy.join(SESSION_FILE)).unwrap();
