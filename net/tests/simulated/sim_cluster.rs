@@ -20,6 +20,8 @@
 //! Firewalls refuse, proxies close and names are slow (`sim_cluster/barriers.rs`). The tests of `operate` add faults
 //! that the status has to tell of.
 //!
+//! A quorum is rebuilt from a stale controller, or brokers start on copies (`sim_cluster/rebuilds.rs`).
+//!
 //! Thirty brokers lose a rack (`sim_cluster/racks.rs`).
 //!
 //! A single broker is a cluster of one, with a workload of its own (`sim_cluster/single.rs`).
@@ -34,6 +36,8 @@ mod isolation;
 mod parts;
 #[path = "sim_cluster/scenarios.rs"]
 mod scenarios;
+#[path = "sim_cluster/unclean.rs"]
+mod unclean;
 
 use std::fmt::Debug;
 
@@ -72,6 +76,7 @@ fn a_cluster_keeps_its_promises() {
     assert_mean(&runs, "failovers of group coordinators", 0.5, |run| Some(run.groups?.failovers));
     assert_mean(&runs, "records copied in transactions", 20.0, |run| run.copied);
     assert_mean(&runs, "denials of the intruder", 30.0, |run| run.denied);
+    assert!(runs.iter().all(|run| run.kept_files == 0), "a clean election has left a copy behind");
 }
 
 #[test]
@@ -306,6 +311,32 @@ fn controllers_are_replaced_amid_faults() {
     let setup = Setup { replacements: 4, ..Setup::default() };
     let runs = run_seeds(setup, 6, &[2_047, 2_185, 10_484]);
     assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
+}
+
+fn with_rebuilds() -> Setup {
+    let settings = &[("unclean.recovery.timeout.ms", "1000")];
+    Setup { story: Some(|world| Box::pin(world.lose_trust_in_isr())), settings, ..Setup::default() }
+}
+
+#[test]
+fn the_logs_decide_where_the_isr_cannot_be_trusted() {
+    let runs = run_seeds(with_rebuilds(), 24, &[]);
+    assert_mean(&runs, "records acknowledged", 100.0, |run| Some(run.acked));
+    assert_mean(&runs, "files kept aside", 0.1, |run| Some(run.kept_files));
+}
+
+#[test]
+fn rebuild_mutants_are_caught() {
+    use coordinator::controller::HealingMutant::{LongestLogLeads, StaleIsrBelieved};
+    for mutant in [StaleIsrBelieved, LongestLogLeads] {
+        let run = |seed, mutant| match engine::mutants::with(mutant, || run(seed, with_rebuilds()))
+        {
+            // Only a lost record counts, and not a partition that stays offline.
+            Err(how) if mutant.is_some() && !how.contains("IsNeverLost") => Ok(()),
+            outcome => outcome.map(drop),
+        };
+        seeds::catch(mutant, run);
+    }
 }
 
 #[test]

@@ -199,6 +199,11 @@ impl Machine {
         })
     }
 
+    /// The files with records that its replicas have cut off and kept.
+    pub fn kept_files(&self) -> u64 {
+        self.node.disk().files().iter().filter(|path| path.contains(".cut/")).count() as u64
+    }
+
     /// Sets the voters.
     pub fn meet(&mut self, voters: Vec<(BrokerId, String)>) {
         self.voters = voters;
@@ -460,6 +465,11 @@ impl Machine {
         self.directories.set(self.directories.get() + 1);
         self.lost.set(Loss::Nothing);
         self.past.replace(Past::new());
+    }
+
+    /// Its next life finds that the directory is a copy, made after the last one had crashed.
+    pub fn become_hot_copy(&self) {
+        self.past.borrow_mut().on_hot_copy();
     }
 
     /// Copies the disk while no process uses it.

@@ -52,7 +52,7 @@ impl Operator {
     }
 
     /// Changes one setting; `None` takes it back. A broker's is changed on that broker.
-    async fn set(&self, kind: i8, of: &str, name: &str, value: Option<&str>) -> Come {
+    pub async fn set(&self, kind: i8, of: &str, name: &str, value: Option<&str>) -> Come {
         let line = match of.parse() {
             Ok(broker) if kind == RESOURCE_BROKER => self.member.line(broker).await?,
             _ => self.member.any().await?.into(),

@@ -58,6 +58,8 @@ pub mod outages;
 pub mod producer;
 #[path = "racks.rs"]
 pub mod racks;
+#[path = "rebuilds.rs"]
+pub mod rebuilds;
 #[path = "replacements.rs"]
 pub mod replacements;
 #[path = "rot.rs"]
@@ -135,7 +137,7 @@ pub struct Setup {
     pub racks: bool,
     /// A story of proxies or copies comes before the other faults. No seed draws that.
     pub surroundings: Option<Surroundings>,
-    /// Another crate's story comes before the other faults.
+    /// This story comes before the other faults.
     pub story: Option<Story>,
     /// A classic member never uses the id that it was given. Faults alone seldom cause that.
     pub loses_id: bool,

@@ -29,7 +29,6 @@ impl World {
             return Ok(());
         }
         let random = self.sim.workload(STREAM);
-        let env = self.sim.node().env();
         let voters = Vec::from_iter(self.machines.iter().filter(|machine| machine.role.votes()));
         let any = || voters[random.below(voters.len() as u64) as usize];
         // Each once at first, so that a later newcomer meets a leader that was itself replaced.
@@ -47,34 +46,53 @@ impl World {
             machine.end(End::PowerCut);
             machine.empty();
             self.begin_one(machine);
-            let until = self.sim.now().after(HEALTHY_MAX);
-            while self.add_voter(&env, any(), machine).await.is_none() {
-                if self.sim.now() > until {
-                    let how = format!("{} does not get its vote", machine.name());
-                    return broken(Invariant::NodesCanBeReplaced, how);
-                }
-                self.sim.sleep(Duration::from_millis(50)).await;
-            }
-            self.event(&machine.name(), format_args!("votes again"));
+            self.add_voters(any, &[machine], &[machine.id]).await?;
         }
         Ok(())
     }
 
-    /// One attempt, which fails unless `asked` leads.
-    async fn add_voter(&self, env: &SimEnv, asked: &Machine, new: &Machine) -> Option<()> {
-        let login = if self.intruder.is_some() { connector(NODE) } else { Arc::default() };
-        let endpoint = new.address(CONTROL_PORT).to_string();
-        let mut link = Link::connect(env, &login, &endpoint, TIMEOUT).await.ok()?;
-        let partitions = vec![RequestPartition { partition_index: 0 }].into();
-        let topics = vec![RequestTopic { topic_name: "__cluster_metadata", partitions }].into();
-        let frame = link.call(&DescribeQuorumRequest { topics }, 2, TIMEOUT).await.ok()?;
-        let response: DescribeQuorumResponse<'_> = frame.decode(2).ok()?;
-        let log = response.topics.first()?.partitions.first()?;
-        let mut members = log.current_voters.iter().chain(log.observers.iter());
-        let directory = members.find(|it| it.replica_id == new.id)?.replica_directory_id;
+    /// Gives the `new` controllers their votes, and takes those of the `removed` ids. `asked` chooses the node for each attempt.
+    pub async fn add_voters<'m>(
+        &self,
+        asked: impl Fn() -> &'m Machine,
+        new: &[&Machine],
+        removed: &[i32],
+    ) -> Kept {
+        let names = Vec::from_iter(new.iter().map(|it| it.name())).join(", ");
+        let (env, until) = (self.sim.node().env(), self.sim.now().after(HEALTHY_MAX));
+        while self.change_voters(&env, asked(), new, removed).await.is_none() {
+            if self.sim.now() > until {
+                return broken(Invariant::NodesCanBeReplaced, format!("no vote for {names}"));
+            }
+            self.sim.sleep(Duration::from_millis(50)).await;
+        }
+        self.event(&names, format_args!("votes again"));
+        Ok(())
+    }
 
-        let add = vec![NewVoter { node_id: new.id, endpoint: &endpoint, directory }].into();
-        let request = QuorumChangeRequest { add, remove: vec![new.id].into() };
+    /// One attempt, which fails unless `asked` leads.
+    async fn change_voters(
+        &self,
+        env: &SimEnv,
+        asked: &Machine,
+        new: &[&Machine],
+        removed: &[i32],
+    ) -> Option<()> {
+        let login = if self.intruder.is_some() { connector(NODE) } else { Arc::default() };
+        let endpoints = Vec::from_iter(new.iter().map(|it| it.address(CONTROL_PORT).to_string()));
+        let mut add = Vec::new();
+        for (new, endpoint) in new.iter().zip(&endpoints) {
+            let mut link = Link::connect(env, &login, endpoint, TIMEOUT).await.ok()?;
+            let partitions = vec![RequestPartition { partition_index: 0 }].into();
+            let topics = vec![RequestTopic { topic_name: "__cluster_metadata", partitions }].into();
+            let frame = link.call(&DescribeQuorumRequest { topics }, 2, TIMEOUT).await.ok()?;
+            let response: DescribeQuorumResponse<'_> = frame.decode(2).ok()?;
+            let log = response.topics.first()?.partitions.first()?;
+            let mut members = log.current_voters.iter().chain(log.observers.iter());
+            let directory = members.find(|it| it.replica_id == new.id)?.replica_directory_id;
+            add.push(NewVoter { node_id: new.id, endpoint, directory });
+        }
+        let request = QuorumChangeRequest { add: add.into(), remove: removed.to_vec().into() };
         let address = asked.address(CONTROL_PORT).to_string();
         let mut link = Link::connect(env, &login, &address, TIMEOUT).await.ok()?;
         let frame = link.call(&request, 0, TIMEOUT).await.ok()?;

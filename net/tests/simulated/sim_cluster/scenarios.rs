@@ -37,7 +37,12 @@ fn world() -> World {
 }
 
 fn world_with(setup: Setup) -> World {
-    let mut worlds = (0..).map(|seed| World::new(seed, setup));
+    world_from(0, setup)
+}
+
+/// The first world from `seed` on that has three running controllers, three brokers that are not started, and no logins.
+pub fn world_from(seed: u64, setup: Setup) -> World {
+    let mut worlds = (seed..).map(|seed| World::new(seed, setup));
     let world = worlds
         .find(|world| world.machines.len() == 6 && world.intruder.is_none())
         .expect("one seed in two");

@@ -106,6 +106,8 @@ pub struct Summary {
     pub tiered: Option<(u64, u64)>,
     /// Moves of partitions between shards, and attempts that were given up.
     pub shard_moves: [u64; 2],
+    /// Files with records that a replica has cut off and kept.
+    pub kept_files: u64,
 }
 
 /// The summary of a run's groups.
@@ -184,6 +186,7 @@ pub fn run_world(world: World, setup: Setup) -> Result<Summary, String> {
         copied: world.copies.as_ref().map(|copies| copies.copied.get()),
         deletions: world.deletions.get(),
         shard_moves: [0, 1].map(|at| world.machines.iter().map(|it| it.shard_moves()[at]).sum()),
+        kept_files: world.machines.iter().map(Machine::kept_files).sum(),
         moves: world.link.as_ref().map(|link| link.moves.value()),
         accepted: world.shares.as_ref().map(Shares::accepted),
         tiered: world.tiers.as_ref().map(|it| (Tiers::uploaded(&world), it.store.reads.get())),
