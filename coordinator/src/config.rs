@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use engine::ids::BrokerId;
+
 use crate::cluster::ClusterId;
 use crate::controller::Mutant;
 use crate::group::consumer::times::Bounds;
@@ -27,6 +29,17 @@ pub const BATCH_BYTES_MAX: u32 = 16 << 20;
 /// topic. The rest of a batch is for the records of members that leave meanwhile.
 pub const REQUEST_RECORDS_BYTES_MAX: usize = 11 << 20;
 
+/// Which defaults of topics the operator has set on this node. For the others, see [`crate::controller::Defaults`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Explicit {
+    /// Whether `num.partitions` is set.
+    pub num_partitions: bool,
+    /// Whether `default.replication.factor` is set.
+    pub default_replication_factor: bool,
+    /// Whether `min.insync.replicas` is set.
+    pub min_insync_replicas: bool,
+}
+
 /// The controller's settings. They do not change while it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -37,6 +50,10 @@ pub struct Config {
     pub num_partitions: i32,
     /// Replicas of a partition whose creator names no number (`default.replication.factor`).
     pub default_replication_factor: i16,
+    /// Which defaults of topics the operator has set.
+    pub explicit: Explicit,
+    /// The ids in `controller.quorum.voters`; none for a standalone broker.
+    pub voters: Vec<BrokerId>,
     /// Whether topics may be deleted (`delete.topic.enable`).
     pub delete_topics: bool,
     /// Most topics in the cluster.
@@ -103,6 +120,8 @@ impl Default for Config {
             cluster: None,
             num_partitions: 1,
             default_replication_factor: 1,
+            explicit: Explicit::default(),
+            voters: Vec::new(),
             delete_topics: true,
             topics_max: 100_000,
             partitions_max: 1_000_000,

@@ -33,6 +33,7 @@ mod changes;
 mod clocks;
 mod comparison;
 mod configs;
+mod defaults;
 mod durability;
 mod elections;
 mod features;
@@ -60,6 +61,7 @@ pub(crate) mod wire;
 
 pub use access::edit::{AccessEdit, Edited};
 pub use access::{ITERATIONS_MIN, admit_access};
+pub use defaults::{Defaults, USUAL_REPLICAS};
 pub use links::{CLIENT_BYTES_MAX, LinkChange, SourceTopic, Transition};
 pub use liveness::Soft;
 pub use mutant::{HealingMutant, Mutant};

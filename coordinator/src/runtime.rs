@@ -352,7 +352,7 @@ impl<E: Env> PendingCommit for JournalCommit<E> {
     async fn wait(&self) -> Result<Offset, RequestError> {
         match self.commit.reach(self.end).await {
             Ok(()) => Ok(self.end),
-            Err(Lost::NotLeader) => Err(RequestError::NotCoordinator),
+            Err(Lost::NotLeader | Lost::NotEnoughReplicas) => Err(RequestError::NotCoordinator),
             Err(Lost::GivenUp) if self.journal.is_open() => Err(RequestError::Lost),
             Err(Lost::GivenUp) => Err(RequestError::Ended("closed or failed".into())),
         }

@@ -26,6 +26,7 @@ pub mod behaviour;
 mod bootstrap;
 pub mod cluster;
 pub mod connections;
+pub(crate) mod copies;
 pub mod dynamic;
 mod fetch;
 pub mod healing;
@@ -50,6 +51,7 @@ pub mod trust;
 mod unused;
 mod variables;
 
+pub(crate) use images::IMAGE_DEFAULT;
 pub use variables::variable_name;
 
 use cluster::ClusterConfig;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use coordinator::cluster::Topic;
 use coordinator::config::REQUEST_RECORDS_BYTES_MAX;
-use coordinator::controller::{self, NewTopic, Why};
+use coordinator::controller::{self, NewTopic, USUAL_REPLICAS, Why};
 use coordinator::group::config::RECORDS_BYTES_MAX;
 use coordinator::group::partition_of;
 use coordinator::image::delta::Delta;
@@ -28,6 +28,7 @@ use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::routes::Use;
 use crate::broker::shard::Shard;
+use crate::config::IMAGE_DEFAULT;
 use crate::config::internal::InternalTopic;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
@@ -237,7 +238,11 @@ pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topi
     // In a cluster, clients wait until there are enough brokers for the replication factor (as in
     // Kafka). Otherwise the current number of brokers would fix it for good.
     let alone = shard.options().quorum.is_none();
-    let min_in_sync = settings.min_in_sync.map(|min| if alone { 1 } else { min });
+    let (replicas, min_in_sync) = if alone {
+        (1, settings.min_in_sync.map(|_| 1))
+    } else {
+        replication_in_cluster(shard, M::TOPIC, &settings)
+    };
     let overrides = [
         ("cleanup.policy", Some("compact".to_owned())),
         ("compression.type", Some("producer".to_owned())),
@@ -250,7 +255,7 @@ pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topi
     let new = NewTopic {
         name: M::TOPIC.to_owned(),
         partitions: settings.partitions,
-        replication_factor: if alone { 1 } else { settings.replicas },
+        replication_factor: replicas,
         assignments: Vec::new(),
         overrides: overrides.map(|(name, value)| (name.to_owned(), value)).collect(),
     };
@@ -271,6 +276,28 @@ pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topi
         Err(error) => tracing::warn!(topic = M::TOPIC, %error, "cannot create internal topic"),
     }
     shard.image().topic(M::TOPIC).cloned()
+}
+
+/// The replicas and the `min.insync.replicas` of an internal topic. One replica that is only the default of Bitnami's
+/// image gives way to three where there are three brokers.
+fn replication_in_cluster<E: NetEnv>(
+    shard: &Shard<E>,
+    topic: &str,
+    settings: &InternalTopic,
+) -> (i16, Option<i16>) {
+    let (options, image) = (shard.options(), shard.image());
+    let defaults = options.topic_defaults(&image);
+    let has_room = defaults.are_finalized() && defaults.replicas_that_fit() == USUAL_REPLICAS;
+    let gives_way = |name| {
+        has_room && options.settings.iter().any(|it| it.name == name && it.source == IMAGE_DEFAULT)
+    };
+    let factor = match topic {
+        groups::OFFSETS_TOPIC => "offsets.topic.replication.factor",
+        _ => "transaction.state.log.replication.factor",
+    };
+    let replicas = if gives_way(factor) { USUAL_REPLICAS } else { settings.replicas };
+    let raises_minimum = gives_way("transaction.state.log.min.isr");
+    (replicas, settings.min_in_sync.map(|min| if raises_minimum { 2 } else { min }))
 }
 
 /// Asks the machine of `key`, on whichever shard of this broker it is.

@@ -93,6 +93,8 @@ pub struct Leader {
     high_watermark: Offset,
     /// `min.insync.replicas`, as configured.
     min_in_sync: usize,
+    /// The in-sync replicas that acks=all needs in any case. The high watermark does not wait for them.
+    min_copies: usize,
     config: ReplicationConfig,
 }
 
@@ -236,6 +238,7 @@ impl Leader {
             // unclean election), records that are not durable must not count as committed.
             high_watermark: high_watermark.min(view.durable_end),
             min_in_sync,
+            min_copies: 1,
             config,
         };
         leader.advance();
@@ -354,11 +357,21 @@ impl Leader {
 
     /// Whether a batch may be accepted under these acks (KIP-16: only `all` looks at the ISR).
     pub fn admit(&self, acks: Acks) -> Result<(), NotEnoughReplicas> {
-        let (in_sync, needed) = (self.isr.len(), self.needed());
+        let (in_sync, needed) = (self.isr.len(), self.needed().max(self.min_copies));
         if acks == Acks::All && in_sync < needed {
             return Err(NotEnoughReplicas { in_sync, needed });
         }
         Ok(())
+    }
+
+    /// Sets the in-sync replicas that acks=all needs, whatever `min.insync.replicas` is.
+    pub(crate) fn set_min_copies(&mut self, copies: usize) {
+        self.min_copies = copies;
+    }
+
+    /// Whether records may be committed with fewer copies than acks=all needs.
+    pub(crate) fn lacks_copies(&self) -> bool {
+        self.isr.len() < self.min_copies
     }
 
     /// Kafka's `effectiveMinIsr`: more than there are replicas cannot be demanded.

@@ -4,6 +4,13 @@
 //! seeds (`tests/simulated`). They live here and not in a patch so that the proof runs with every
 //! test run, on the code as it is. A broker has no way to set one.
 
+/// A bug in the copies that acks=all needs by default, for [`engine::mutants::with`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CopiesMutant {
+    /// A leader whose followers have all left the ISR acknowledges the batches that were waiting for them.
+    LoneLeaderAcknowledges,
+}
+
 /// One bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mutant {

@@ -29,6 +29,7 @@ use crate::messages::{AlterIsr, IsrAnswer};
 use crate::mutant::Mutant;
 use crate::role::{Assignment, Change, PartitionEpoch, Replica};
 
+mod copies;
 mod durable;
 pub mod mirroring;
 mod newcomers;
@@ -78,8 +79,8 @@ struct Inner<E: Env> {
     high_watermark: RefCell<Watch>,
     /// Follows the last stable offset likewise.
     stable: RefCell<Watch>,
-    /// Set when the present leader epoch has ended; another one for each leader epoch.
-    ended: RefCell<Rc<Cell<bool>>>,
+    /// Set when the waits of the present tickets have been ended; another one for each leader epoch.
+    ended: RefCell<Rc<Cell<Option<Lost>>>>,
     latest: RefCell<Latest>,
     /// A follower's log end differs from its stream's cursor: the position must be sent again.
     misplaced: Cell<bool>,
@@ -414,7 +415,7 @@ impl<E: Env> Partition<E> {
     pub fn abandon_tickets(&self) {
         let partition = &self.0;
         partition.latest.take().take();
-        partition.ended.take().set(true);
+        partition.ended.take().set(Some(Lost::NotLeader));
         partition.log.abandon_written();
         for watch in [&partition.high_watermark, &partition.stable] {
             let old = watch.borrow().clone();
@@ -701,6 +702,7 @@ impl<E: Env> Inner<E> {
         let is_in_sync = assignment.leader.is_some() && assignment.isr.contains(&self.me);
         let change =
             self.view(|replica, view| replica.on_assignment(assignment, view, min_in_sync, now));
+        self.fail_tickets_without_copies();
         self.has_been_in_sync.update(|before| before || is_in_sync);
         match change {
             Change::Ignored => return change,
@@ -725,7 +727,7 @@ impl<E: Env> Inner<E> {
                 } else {
                     self.latest.take();
                 }
-                ended.set(true);
+                ended.set(Some(Lost::NotLeader));
                 if led && !matches!(change, Change::Leads) {
                     // Producers must turn to the new leader, even if this device never writes their batches.
                     self.log.abandon_written();
@@ -746,6 +748,7 @@ impl<E: Env> Inner<E> {
 
     /// Updates the watch from the role, and posts a notice if the leader has a proposal.
     fn tell(&self) {
+        self.fail_tickets_without_copies();
         let (high_watermark, due) = {
             let replica = self.replica.borrow();
             (replica.high_watermark(), replica.leader().and_then(Leader::deadline))

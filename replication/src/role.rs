@@ -81,6 +81,8 @@ pub struct Replica {
     high_watermark: Offset,
     /// See [`Replica::distrust`].
     is_distrusted: bool,
+    /// See [`Leader::set_min_copies`].
+    min_copies: usize,
 }
 
 impl Replica {
@@ -110,6 +112,15 @@ impl Replica {
             role: Role::Standby,
             high_watermark,
             is_distrusted: false,
+            min_copies: 1,
+        }
+    }
+
+    /// Sets the copies that acks=all needs, for this leadership and later ones.
+    pub(crate) fn set_min_copies(&mut self, copies: usize) {
+        self.min_copies = copies;
+        if let Some(leader) = self.leader_mut() {
+            leader.set_min_copies(copies);
         }
     }
 
@@ -279,6 +290,7 @@ impl Replica {
                     self.config,
                     now,
                 ));
+                self.set_min_copies(self.min_copies);
                 Change::Leads
             }
             Some(leader) if is_replica => {

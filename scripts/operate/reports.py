@@ -116,6 +116,7 @@ def console(cluster: Cluster) -> None:
 
 def defaults() -> None:
     cluster = Cluster(2)
+    cluster[1].settings |= {"num.partitions": 1, "default.replication.factor": 1}
     cluster[2].settings |= {"num.partitions": 3, "default.replication.factor": 2}
     with cluster:
         for node, expected in (cluster[1], [1]), (cluster[2], [2, 2, 2]):

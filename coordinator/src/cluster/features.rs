@@ -65,6 +65,10 @@ pub const LINK_VERSION: &str = "link.version";
 /// The feature that says whether the metadata may hold [tiers](super::tiers).
 pub const TIER_VERSION: &str = "tier.version";
 
+/// The feature that selects the [defaults of topics](crate::controller::Defaults). From level 1, new topics have three
+/// replicas, and acks=all needs two, where nobody has set them.
+pub const DEFAULTS_VERSION: &str = "defaults.version";
+
 /// Listed by a broker whose own file raises `log.flush.interval.messages`. It is never finalized. Controllers of
 /// all releases store it with the registration.
 pub const UNSYNCED_BY_DEFAULT: &str = "ringbolt.unsynced.by.default";
@@ -94,6 +98,18 @@ pub const COMPACTS_BY_DEFAULT: &str = "ringbolt.compacts.by.default";
 #[doc(hidden)]
 pub const HAS_MOVED: &str = "ringbolt.has.moved";
 
+/// Listed by a broker whose own file has `num.partitions`, with that value as its range.
+pub const DEFAULT_PARTITIONS: &str = "ringbolt.default.partitions";
+
+/// Listed by a broker whose own file has `default.replication.factor`, with that value as its range.
+pub const DEFAULT_REPLICAS: &str = "ringbolt.default.replicas";
+
+/// Listed by a broker whose own file has `min.insync.replicas`, with that value as its range.
+pub const DEFAULT_MIN_INSYNC: &str = "ringbolt.default.min.insync";
+
+/// Listed by each broker of a cluster, with its `offsets.topic.replication.factor` as its range.
+pub const OFFSETS_REPLICAS: &str = "ringbolt.offsets.replicas";
+
 const fn feature(name: &'static str, min: i16, max: i16, initial: i16) -> Feature {
     Feature { name, range: FeatureRange { min, max }, initial }
 }
@@ -102,6 +118,7 @@ const fn feature(name: &'static str, min: i16, max: i16, initial: i16) -> Featur
 /// the oldest that has features at all, 25 is 4.0-IV3, 29 is 4.2-IV1 and 33 is 4.4's. Eligible leader replicas
 /// are tracked at every level; their feature only reports that to clients.
 pub const FEATURES: &[Feature] = &[
+    feature(DEFAULTS_VERSION, 0, 1, 1),
     feature("eligible.leader.replicas.version", 0, 1, 1),
     feature(GROUP_VERSION, 0, 1, 1),
     feature(LINK_VERSION, 0, 1, 1),

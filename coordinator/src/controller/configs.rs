@@ -11,7 +11,8 @@ use super::changes::Changes;
 use super::durability::{self, flush_messages};
 use super::topics::{distinct, unknown_topic};
 use super::{
-    Change, ConfigChange, Controller, Edit, Refusal, Rules, Why, check_topic_name, features,
+    Change, ConfigChange, Controller, Defaults, Edit, Refusal, Rules, Why, check_topic_name,
+    features,
 };
 use crate::cluster::features::{GROUP_SETTINGS, NEWER_SETTINGS, SHARE_VERSION, STREAMS_VERSION};
 use crate::cluster::usage::Measure;
@@ -157,8 +158,8 @@ pub(super) fn publish_minimum(seen: Observed<'_, Controller>, records: &mut Vec<
 
 /// The `min.insync.replicas` of this controller's file, if brokers have to know it.
 fn own_minimum(seen: Observed<'_, Controller>) -> Option<String> {
-    let minimum = seen.config.min_insync_replicas;
-    let is_shared = minimum > 1 && seen.config.cluster.is_some();
+    let minimum = Defaults::of(seen.hard, seen.config).min_insync_to_publish()?;
+    let is_shared = seen.config.cluster.is_some();
     (is_shared && features::require(seen, MINIMUM, GROUP_SETTINGS).is_ok())
         .then(|| minimum.to_string())
 }
@@ -209,8 +210,8 @@ fn follow_brokers(seen: Observed<'_, Controller>, change: &Record, records: &mut
     change_overrides(&mut after, changes);
     let mut partitions = Changes::new(seen);
     for topic in seen.hard.topics() {
-        let rules = Rules::under(topic, Some(&after), seen.config);
-        if rules != Rules::under(topic, before, seen.config) {
+        let rules = Rules::under(topic, Some(&after), seen.hard, seen.config);
+        if rules != Rules::under(topic, before, seen.hard, seen.config) {
             partitions.rule(topic, &rules);
         }
     }

@@ -7,8 +7,8 @@ use engine::mutants::armed;
 use super::{Controller, FeatureUpdate, Mutant, Refusal, Registration, UpgradeKind, Why};
 use crate::cluster::Cluster;
 use crate::cluster::features::{
-    FEATURES, FeatureRange, LINK_VERSION, METADATA_VERSION, NO_WAY_BACK, SHARE_VERSION, SILENT,
-    TIER_VERSION, feature_named,
+    DEFAULTS_VERSION, FEATURES, FeatureRange, LINK_VERSION, METADATA_VERSION, NO_WAY_BACK,
+    SHARE_VERSION, SILENT, TIER_VERSION, feature_named,
 };
 use crate::machine::Observed;
 use crate::records::Record;
@@ -23,7 +23,9 @@ pub(super) fn begin(
     if cluster.feature(METADATA_VERSION) != 0 {
         return;
     }
-    for (name, level) in initial(ranges).filter(|(_, level)| *level != 0) {
+    // A cluster that has topics keeps its defaults until an operator finalizes it.
+    let keeps = |name| name == DEFAULTS_VERSION && cluster.topic_count() > 0;
+    for (name, level) in initial(ranges).filter(|(name, level)| *level != 0 && !keeps(*name)) {
         records.push(Record::FeatureChanged { name: name.to_string(), level });
     }
 }

@@ -1,5 +1,6 @@
 //! The topic settings that the controller uses.
 
+use super::Defaults;
 use crate::cluster::{Cluster, Overrides, Topic};
 use crate::config::Config;
 use engine::config::setting;
@@ -19,19 +20,25 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// The rules of a topic: its overrides, else the dynamic cluster-wide settings, else this
-    /// node's start-up settings. Overrides were validated when they were set.
+    /// The rules of a topic: its overrides, else the dynamic cluster-wide settings, else the
+    /// nodes' start-up settings. Overrides were validated when they were set.
     pub fn of(topic: &Topic, cluster: &Cluster, config: &Config) -> Rules {
-        Rules::under(topic, cluster.broker_overrides(None), config)
+        Rules::under(topic, cluster.broker_overrides(None), cluster, config)
     }
 
     /// The same, with `usual` as the cluster-wide settings.
-    pub(super) fn under(topic: &Topic, usual: Option<&Overrides>, config: &Config) -> Rules {
+    pub(super) fn under(
+        topic: &Topic,
+        usual: Option<&Overrides>,
+        cluster: &Cluster,
+        config: &Config,
+    ) -> Rules {
         let own = |name: &str| override_of(name, &topic.overrides, usual);
         let number = |name: &str| own(name).and_then(|text| text.trim().parse::<u64>().ok());
         let minimum = number("min.insync.replicas").and_then(|number| u32::try_from(number).ok());
         Rules {
-            min_insync_replicas: minimum.unwrap_or(config.min_insync_replicas),
+            min_insync_replicas: minimum
+                .unwrap_or_else(|| Defaults::of(cluster, config).min_insync_replicas()),
             unclean_election: own("unclean.leader.election.enable")
                 .map_or(config.unclean_election, |text| text.trim().eq_ignore_ascii_case("true")),
             synced: number("flush.messages").unwrap_or(config.flush_messages) == 1,

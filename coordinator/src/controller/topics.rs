@@ -9,8 +9,8 @@ use engine::ids::{BrokerId, PartitionIndex, TopicId};
 use super::placement::Position;
 use super::random::Random;
 use super::{
-    Controller, CreatedTopic, Deletion, MorePartitions, NewTopic, Refusal, Rules, TopicRef, Why,
-    check_topic_name, configs, is_internal, links, placement,
+    Controller, CreatedTopic, Defaults, Deletion, MorePartitions, NewTopic, Refusal, Rules,
+    TopicRef, Why, check_topic_name, configs, is_internal, links, placement,
 };
 use crate::cluster::{Cluster, Overrides, Partition, Topic, unify};
 use crate::machine::Observed;
@@ -205,14 +205,44 @@ fn place_new(
             "Number of partitions was set to an invalid non-positive value.",
         ));
     }
-    let partitions = if new.partitions == -1 { seen.config.num_partitions } else { new.partitions };
+    let defaults = Defaults::of(seen.hard, seen.config);
+    let partitions = if new.partitions == -1 { defaults.partitions() } else { new.partitions };
     let replication_factor = match new.replication_factor {
-        -1 => seen.config.default_replication_factor,
+        -1 => defaults.replicas(),
         asked => asked,
     };
     let partitions = usize::try_from(partitions).expect("defaults are at least 1");
     taking.check(1, partitions)?;
-    placement::place(seen.hard, partitions, replication_factor, position)
+    let placed = place(seen, partitions, replication_factor, position);
+    placed.map_err(|mut refusal| {
+        let lacks_brokers = replication_factor > seen.hard.broker_count() as i16;
+        if new.replication_factor == -1 && lacks_brokers {
+            refusal.message += " Start the other brokers. In a cluster that has no more, name \
+                the topic's replicas, or lower default.replication.factor.";
+        }
+        refusal
+    })
+}
+
+/// Places partitions on the registered brokers. If those are too few, brokers that are still starting get the other
+/// replicas, and copy them when they register.
+fn place(
+    seen: Observed<'_, Controller>,
+    partitions: usize,
+    replication_factor: i16,
+    position: Position,
+) -> Result<Vec<Partition>, Refusal> {
+    let registered = seen.hard.broker_count();
+    let lacking = usize::try_from(replication_factor).unwrap_or(0).saturating_sub(registered);
+    let starting = Defaults::of(seen.hard, seen.config).starting_brokers();
+    let Some(late) = starting.get(..lacking).filter(|late| !late.is_empty()) else {
+        return placement::place(seen.hard, partitions, replication_factor, position);
+    };
+    let mut placed = placement::place(seen.hard, partitions, registered as i16, position)?;
+    for partition in &mut placed {
+        partition.replicas = [&partition.replicas, late].concat().into();
+    }
+    Ok(placed)
 }
 
 fn place_as_asked(taking: &mut Taking<'_>, new: &NewTopic) -> Result<Vec<Partition>, Refusal> {
@@ -372,7 +402,7 @@ fn widen_one(taking: &mut Taking<'_>, wanted: &MorePartitions) -> Result<Record,
             .collect::<Result<_, Refusal>>()?,
         None => {
             let width = i16::try_from(width).expect("a replication factor is an int16");
-            placement::place(cluster, additional, width, Position::behind(cluster, topic))?
+            place(taking.seen, additional, width, Position::behind(cluster, topic))?
         }
     };
     taking.take(0, &placed);

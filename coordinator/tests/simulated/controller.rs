@@ -43,7 +43,7 @@ fn a_topic_is_made_with_what_was_asked_or_the_defaults() {
     let a = made[0].1.as_ref().unwrap();
     assert_eq!((a.partitions.len(), a.replication_factor()), (6, 2));
     let b = made[1].1.as_ref().unwrap();
-    assert_eq!((b.partitions.len(), b.replication_factor()), (4, 1));
+    assert_eq!((b.partitions.len(), b.replication_factor()), (4, 3));
     assert_ne!(a.id, b.id);
     for (_, partition) in a.partitions() {
         assert_eq!(partition.leader, Some(partition.replicas[0]));

@@ -9,6 +9,7 @@ mod controller;
 mod controller_wire;
 mod coordinators;
 mod crash;
+mod defaults;
 mod group_costs;
 mod group_runtime;
 mod group_transactions;

@@ -111,6 +111,7 @@ settings! {
     min_compaction_lag_ms: "min.compaction.lag.ms", Long, "0", Range(0, MAX),
         [same("log.cleaner.min.compaction.lag.ms")];
     /// How many replicas must be in sync for a produce request with acks=all to be accepted.
+    /// If it is not set, a topic with three or more replicas needs 2.
     min_insync_replicas: "min.insync.replicas", Int, "1", Range(1, INT_MAX),
         [same("min.insync.replicas")];
     /// Has no effect: a segment grows as it is written.

@@ -37,7 +37,7 @@ pub async fn create_topics<E: NetEnv>(
         }
         let count = match (topic.assignments.len(), topic.num_partitions) {
             _ if request.validate_only => return Ok(()),
-            (0, -1) => shard.options().broker.topics.num_partitions,
+            (0, -1) => shard.options().topic_defaults(&shard.image()).partitions(),
             (0, count) => count,
             (assigned, _) => assigned as i32,
         };

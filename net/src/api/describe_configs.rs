@@ -22,7 +22,7 @@ use crate::broker::errors;
 use crate::broker::shard::{Options, Shard};
 use crate::config::dynamic::{self, Dynamic};
 use crate::config::topic as topic_config;
-use crate::config::{Shown, Source, log, settings, trust};
+use crate::config::{Shown, Source, copies, log, settings, trust};
 use crate::env::NetEnv;
 use crate::wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse, Entry, RESOURCE_BROKER,
@@ -75,6 +75,14 @@ impl QueryResult {
     pub fn source(&self) -> i8 {
         self.origins.first().map_or(SOURCE_DEFAULT, |origin| origin.source)
     }
+
+    /// Shows a default that depends on the cluster, if nobody has set the setting.
+    fn fill_default(&mut self, value: impl ToString) {
+        if self.source() == SOURCE_DEFAULT {
+            self.value = Some(value.to_string());
+            self.origins.iter_mut().for_each(|origin| origin.value.clone_from(&self.value));
+        }
+    }
 }
 
 /// The places where a node finds settings.
@@ -87,17 +95,25 @@ pub(crate) struct Sources<'s> {
 
 /// All settings of a topic, in the order of their names.
 pub fn of_topic<E: NetEnv>(shard: &Shard<E>, topic: &Topic) -> impl Iterator<Item = QueryResult> {
-    topic_settings(&shard.options().settings, &shard.dynamic(), topic).into_iter()
+    let (options, image, dynamic) = (shard.options(), &shard.image(), &shard.dynamic());
+    topic_settings(Sources { options, image, dynamic }, topic).into_iter()
 }
 
-fn topic_settings(shown: &[Shown], dynamic: &Dynamic, topic: &Topic) -> Vec<QueryResult> {
+fn topic_settings(
+    Sources { options, image, dynamic }: Sources<'_>,
+    topic: &Topic,
+) -> Vec<QueryResult> {
     let overrides = topic_config::overrides(topic);
     let each = SETTINGS.iter().map(|setting| {
         let own = match setting.valid {
             Valid::Replicas => topic.overrides.get(setting.name).cloned(),
             _ => overrides.text(setting.name),
         };
-        told(setting, own, dynamic, shown)
+        let mut told = told(setting, own, dynamic, &options.settings);
+        if let (copies::MIN_INSYNC, Some(first)) = (setting.name, topic.partitions.get(0)) {
+            told.fill_default(copies::for_partition(image.cluster(), &dynamic.log, topic, first));
+        }
+        told
     });
     each.collect()
 }
@@ -257,12 +273,26 @@ fn of_share_group(
 }
 
 /// All settings of this broker, including those that were only set dynamically.
-fn of_this_broker(settings: &[Shown], dynamic: &Dynamic) -> Vec<QueryResult> {
+fn of_this_broker(Sources { options, image, dynamic }: Sources<'_>) -> Vec<QueryResult> {
+    let (settings, defaults) = (&options.settings, options.topic_defaults(image));
+    let effective = |shown: &Shown| {
+        let mut told = of_broker(shown, dynamic);
+        match shown.name {
+            "num.partitions" => told.fill_default(defaults.partitions()),
+            "default.replication.factor" => told.fill_default(defaults.replicas()),
+            copies::MIN_INSYNC => {
+                let replicas = defaults.replicas() as usize;
+                told.fill_default(copies::for_replicas(image.cluster(), &dynamic.log, replicas));
+            }
+            _ => {}
+        }
+        told
+    };
     let is_new = |name: &&String| !settings.iter().any(|shown| shown.name == **name);
     let names: BTreeSet<&String> =
         dynamic.own.keys().chain(dynamic.all.keys()).filter(is_new).collect();
     let more = names.into_iter().filter_map(|name| only_dynamic(dynamic, name));
-    settings.iter().map(|shown| of_broker(shown, dynamic)).chain(more).collect()
+    settings.iter().map(effective).chain(more).collect()
 }
 
 /// The name of a store's setting, for as long as the process lives. A broker accepts only those of its own listeners.
@@ -441,9 +471,10 @@ pub(super) fn authorize(
 }
 
 fn find(
-    Sources { options, image, dynamic }: Sources<'_>,
+    sources: Sources<'_>,
     resource: &RequestResource<'_>,
 ) -> Result<Vec<QueryResult>, (ErrorCode, String)> {
+    let Sources { options, image, dynamic } = sources;
     let name = resource.resource_name;
     let invalid = |message| Err((ErrorCode::InvalidRequest, message));
     match resource.resource_type {
@@ -451,7 +482,7 @@ fn find(
             check_topic_name(name)
                 .map_err(|refusal| (errors::of_refusal(refusal.why), refusal.message))?;
             match image.topic(name) {
-                Some(topic) => Ok(topic_settings(&options.settings, dynamic, topic)),
+                Some(topic) => Ok(topic_settings(sources, topic)),
                 None => Err((ErrorCode::UnknownTopicOrPartition, String::new())),
             }
         }
@@ -461,7 +492,7 @@ fn find(
         RESOURCE_BROKER => {
             let me = options.me;
             match name.parse::<i32>() {
-                Ok(id) if id == me.0 => Ok(of_this_broker(&options.settings, dynamic)),
+                Ok(id) if id == me.0 => Ok(of_this_broker(sources)),
                 Ok(_) => invalid(format!(
                     "Unexpected broker id, expected {me} or empty string, but received {name}"
                 )),

@@ -175,7 +175,7 @@ async fn create_missing<'a, E: NetEnv>(
 ) -> Refused<'a> {
     // Internal topics are created by the coordinators that write them.
     let creatable = |name: &str| !admin::is_internal(name) && check_topic_name(name).is_ok();
-    let partitions = shard.options().broker.topics.num_partitions;
+    let partitions = shard.options().topic_defaults(&shard.image()).partitions();
     let (mut missing, mut failures) = (Vec::new(), Refused::new());
     for &name in names {
         if missing.len() == deadline::DECISION_ENTRIES_MAX {

@@ -258,10 +258,9 @@ async fn try_restore<E: NetEnv>(
             .authorize(Operation::Create, Resource::Topic(&seal.name))
             .map_err(|code| (code, None))?;
     }
-    let brokers = i16::try_from(shard.image().brokers().filter(|it| it.is_active()).count())
-        .unwrap_or(i16::MAX);
+    let (brokers, fewest) = replica_bounds(shard);
     let replication_factor = match request.replication_factor {
-        -1 => seal.replication_factor.min(brokers),
+        -1 => seal.replication_factor.min(brokers).max(fewest),
         asked => asked,
     };
     let extent = |tier: &Option<Arc<Tier>>| match tier {
@@ -283,7 +282,8 @@ async fn try_restore<E: NetEnv>(
         .collect();
     if !request.validate_only {
         if is_own && replication_factor > brokers {
-            let why = format!("Only {brokers} brokers are active, so the topic stays as it is.");
+            let why =
+                format!("Only {brokers} brokers can take replicas, so the topic stays as it is.");
             return Err((ErrorCode::InvalidReplicationFactor, Some(why)));
         }
         context.audit(format_args!(
@@ -333,4 +333,13 @@ async fn try_restore<E: NetEnv>(
         offsets: offsets.collect(),
         ..Default::default()
     })
+}
+
+/// The brokers that can take a replica of a restored topic, and the fewest replicas that it gets by default.
+fn replica_bounds<E: NetEnv>(shard: &Shard<E>) -> (i16, i16) {
+    let image = shard.image();
+    let defaults = shard.options().topic_defaults(&image);
+    let brokers = image.brokers().filter(|it| it.is_active() || defaults.are_finalized()).count();
+    let fewest = if defaults.are_finalized() { defaults.replicas() } else { 0 };
+    (i16::try_from(brokers).unwrap_or(i16::MAX), fewest)
 }

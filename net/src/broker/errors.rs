@@ -70,6 +70,7 @@ pub fn of_produce(error: &Failure) -> ErrorCode {
         Failure::Lost(Lost::GivenUp) => ErrorCode::KafkaStorageError,
         // The next leader may have the batch: a client must not take this for "no".
         Failure::Lost(Lost::NotLeader) => ErrorCode::NotLeaderOrFollower,
+        Failure::Lost(Lost::NotEnoughReplicas) => ErrorCode::NotEnoughReplicasAfterAppend,
         Failure::TimedOut => ErrorCode::RequestTimedOut,
         Failure::Mirror(_) => ErrorCode::PolicyViolation,
         Failure::Request(code, _) => *code,

@@ -5,8 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
+use coordinator::cluster::features::{
+    DEFAULT_MIN_INSYNC, DEFAULT_PARTITIONS, DEFAULT_REPLICAS, FeatureRange, OFFSETS_REPLICAS,
+};
 use coordinator::cluster::{ClusterId, DirectoryId, Incarnation};
-use coordinator::controller::Loss;
+use coordinator::config::Explicit;
+use coordinator::controller::{Defaults, Loss};
+use coordinator::image::Image;
 use engine::StoreOptions;
 use engine::config::{EngineLimits, LogOverrides};
 use engine::ids::BrokerId;
@@ -127,19 +132,51 @@ impl Options {
     /// The partitions and the replication factor of a topic that this broker creates by itself: those of its own
     /// settings, and -1 for each that it leaves to the controller.
     pub(crate) fn auto_created_layout(&self) -> (i32, i16) {
-        let is_set =
-            |name| self.settings.iter().any(|it| it.name == name && it.source != Source::Default);
         let own = &self.broker.topics;
         (
-            if is_set("num.partitions") { own.num_partitions } else { -1 },
-            if is_set("default.replication.factor") { own.default_replication_factor } else { -1 },
+            if own.explicit.num_partitions { own.num_partitions } else { -1 },
+            if own.explicit.default_replication_factor {
+                own.default_replication_factor
+            } else {
+                -1
+            },
         )
+    }
+
+    /// The defaults of new topics, as far as this node knows them. A dedicated controller's own settings count first.
+    pub(crate) fn topic_defaults<'a>(&'a self, image: &'a Image) -> Defaults<'a> {
+        Defaults::of(image.cluster(), &self.broker.topics)
+    }
+
+    /// This broker's defaults of topics, in the form in which its registration lists them.
+    pub(crate) fn listed_defaults(&self) -> impl Iterator<Item = (String, FeatureRange)> {
+        let (partitions, replicas) = self.auto_created_layout();
+        let min_insync = self.log.text("min.insync.replicas").and_then(|it| it.trim().parse().ok());
+        let values = [
+            (DEFAULT_PARTITIONS, partitions),
+            (DEFAULT_REPLICAS, replicas.into()),
+            (DEFAULT_MIN_INSYNC, min_insync.unwrap_or(-1)),
+            (OFFSETS_REPLICAS, self.broker.offsets_topic.replicas.into()),
+        ];
+        values.into_iter().filter(|(_, value)| *value > 0).map(|(name, value)| {
+            let value = i16::try_from(value).unwrap_or(i16::MAX);
+            (name.to_owned(), FeatureRange { min: value, max: value })
+        })
     }
 
     /// Derives the options for each of `shards` from the settings.
     pub fn new(resolved: Resolved, cluster: ClusterId, shards: usize) -> Options {
         let mut settings = resolved.described();
         let mut broker = resolved.config;
+        let is_set =
+            |name| settings.iter().any(|it| it.name == name && it.source != Source::Default);
+        broker.topics.explicit = Explicit {
+            num_partitions: is_set("num.partitions"),
+            default_replication_factor: is_set("default.replication.factor"),
+            min_insync_replicas: is_set("min.insync.replicas"),
+        };
+        let voters = broker.cluster.iter().flat_map(|cluster| &cluster.voters);
+        broker.topics.voters = voters.map(|(id, _)| *id).collect();
         let sizing = Sizing::new(&broker, shards, descriptors());
         sizing.fit(&mut broker, &settings);
         broker.shard_queued_bytes_max = sizing.request_bytes;

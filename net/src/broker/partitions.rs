@@ -40,6 +40,7 @@ use crate::broker::log_dirs::{Twice, range_of};
 use crate::broker::lost::{Defect, Opened};
 use crate::broker::peers::Peers;
 use crate::broker::queues::Work;
+use crate::config::copies;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
 use crate::metrics::survey::Traffic;
@@ -472,6 +473,9 @@ impl<E: NetEnv> Partitions<E> {
                 return;
             }
             self.adopt(id, partition);
+            if let Some(topic) = image.topic_by_id(id.topic) {
+                self.set_min_copies(topic, id, partition);
+            }
             roles::assign(&image, me, known, partition).await;
             if known.leader == Some(me) && !partition.is_leader() && partition.is_displaced(true) {
                 self.restart_to_lead(id, partition);
@@ -540,8 +544,21 @@ impl<E: NetEnv> Partitions<E> {
         for (id, partition) in self.of(topic.id) {
             let version = topic.partition(id.partition).map_or(0, |known| known.epoch.0);
             partition.configure_for(config.clone(), PartitionEpoch(version));
+            self.set_min_copies(topic, id, &partition);
             self.adopt(id, &partition);
         }
+    }
+
+    /// Tells a partition how many copies acks=all needs by default.
+    fn set_min_copies(&self, topic: &Topic, id: TopicPartition, partition: &Partition<E>) {
+        let Some(known) = topic.partition(id.partition) else { return };
+        let (image, dynamic) = (self.cx.image(), self.cx.dynamic());
+        partition.set_min_copies(copies::for_partition(
+            image.cluster(),
+            &dynamic.log,
+            topic,
+            known,
+        ));
     }
 
     /// Partitions of one topic that are open.

@@ -107,6 +107,7 @@ impl<E: NetEnv> Lifecycle<E> {
         if let Some(quorum) = quorum {
             registration.features.insert(REPORTS_LOGS.into(), FeatureRange::OFF);
             registration.features.insert(peer_listener(&quorum.peer_listener), FeatureRange::OFF);
+            registration.features.extend(options.listed_defaults());
         }
         if options.has_moved {
             registration.features.insert(HAS_MOVED.into(), FeatureRange::OFF);

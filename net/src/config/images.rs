@@ -228,7 +228,7 @@ impl Layers {
 }
 
 /// The source of a default that comes with Kafka's images.
-const IMAGE_DEFAULT: Source = Source::Flag("--kafka-variables");
+pub(crate) const IMAGE_DEFAULT: Source = Source::Flag("--kafka-variables");
 
 fn translate(root: &Path, translation: Translation, value: &str) -> Result<String, String> {
     let path = root.join(SECRETS_DIR).join(value);

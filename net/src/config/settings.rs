@@ -221,7 +221,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, 10_000),
         "1",
         "partitions",
-        "Partitions of a new topic: the broker's value if it is created on first use, else the controller's.",
+        "Partitions of a new topic. The brokers' value counts on first use, or if the controller has none.",
         Apply::Number(|config, n| config.topics.num_partitions = n as i32),
     ),
     row(
@@ -525,7 +525,7 @@ pub static SETTINGS: &[Setting] = &[
         Values::Number(1, i16::MAX as i64),
         "1",
         "replicas",
-        "Replicas of a new topic: the broker's value if it is created on first use, else the controller's.",
+        "Replicas of a new topic. If no node sets it, a cluster has one for each broker, up to 3.",
         Apply::Number(|config, n| config.topics.default_replication_factor = n as i16),
     ),
     row(

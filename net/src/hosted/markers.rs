@@ -274,7 +274,9 @@ async fn confirmed<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, code: ErrorC
     };
     partition.log().hurry();
     let committed = partition.commit().reach(partition.log().end()).await;
-    committed.map_or(ErrorCode::NotLeaderOrFollower, |()| code)
+    // A lone leader may commit records that no other replica has.
+    let has_copies = partition.admits(replication::Acks::All).is_ok();
+    if committed.is_ok() && has_copies { code } else { ErrorCode::NotLeaderOrFollower }
 }
 
 async fn write_one<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, marker: &Marker) -> ErrorCode {

@@ -20,6 +20,8 @@ use net::wire::fetch::{FetchRequest, FetchResponse, ReplicaState, RequestPartiti
 use net::wire::produce::{LeaderIdAndEpoch, NodeEndpoint, ProduceResponse};
 use replication::Partition;
 
+#[path = "replicas/copies.rs"]
+mod copies;
 #[path = "replicas/costs.rs"]
 mod costs;
 #[path = "replicas/incomplete.rs"]

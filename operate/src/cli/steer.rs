@@ -2,6 +2,7 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
+use coordinator::cluster::features::{DEFAULTS_VERSION, METADATA_VERSION};
 use net::wire::ErrorCode;
 use net::wire::unregister_broker::UnregisterBrokerRequest;
 use net::wire::update_features::{FeatureUpdate, UpdateFeaturesRequest};
@@ -16,7 +17,7 @@ use crate::units::plural;
 pub(super) enum Verb {
     /// Show the level of each feature, and the levels that all running brokers support.
     Features,
-    /// Finalize metadata.version, after every node runs the new release.
+    /// Finalize metadata.version and defaults.version, after every node runs the new release.
     Upgrade(Upgrade),
     /// Hand partitions back to their preferred leaders.
     Elect(Elect),
@@ -36,13 +37,13 @@ pub(super) enum Verb {
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Upgrade {
-    /// The feature
-    #[arg(long, default_value = "metadata.version")]
-    feature: String,
+    /// The feature [default: metadata.version, and without --level also defaults.version]
+    #[arg(long)]
+    feature: Option<String>,
     /// Its new level [default: the highest that all brokers support]
     #[arg(long, value_name = "N")]
     level: Option<i16>,
-    /// Ask the controller whether it would agree, and change nothing
+    /// Ask the controller whether it would agree, say what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -130,15 +131,89 @@ fn features(admin: &mut Admin) -> Outcome<Vec<Feature>> {
     Ok(shared)
 }
 
+/// What changes by itself once `defaults.version` is finalized.
+const NEW_DEFAULTS: [&str; 4] = [
+    "Unless default.replication.factor is set, a new topic has one replica for each broker, up to three. \
+     Existing topics keep their replicas.",
+    "Unless min.insync.replicas is set, acks=all needs two replicas in sync in each new or existing topic \
+     with three or more replicas. Reads and acks=1 still need one.",
+    "The brokers' default.replication.factor, num.partitions and min.insync.replicas count where the \
+     controller has none.",
+    "Several nodes with fewer than three brokers expect more of them for a topic with the default \
+     replicas, unless default.replication.factor or offsets.topic.replication.factor is below 3.",
+];
+
+/// The change of one feature's level.
+#[derive(serde::Serialize)]
+struct Step {
+    feature: String,
+    from: i16,
+    to: i16,
+}
+
+impl Step {
+    /// Lets the controller carry it out, or only check it.
+    fn request(&self, admin: &mut Admin, validate_only: bool) -> Outcome {
+        let (feature, max_version_level) = (self.feature.as_str(), self.to);
+        let feature_updates =
+            vec![FeatureUpdate { feature, max_version_level, ..Default::default() }].into();
+        let request = UpdateFeaturesRequest {
+            timeout_ms: admin.timeout_ms(),
+            feature_updates,
+            validate_only,
+        };
+        progress("Asking the controller", |_| {
+            admin.call(To::Controller, &request, |response| {
+                check(response.error_code, response.error_message.as_deref())?;
+                response
+                    .results
+                    .iter()
+                    .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
+            })
+        })?;
+        Ok(())
+    }
+}
+
 impl Upgrade {
     fn run(&self, connection: &Connection, admin: &mut Admin) -> Outcome {
-        let feature = self.feature.as_str();
-        let found = features(admin)?.into_iter().find(|it| it.name == feature);
+        let feature = self.feature.as_deref().unwrap_or(METADATA_VERSION);
+        let all = features(admin)?;
+        let found = all.iter().find(|it| it.name == feature);
         let found = found
             .ok_or(format!("there is no feature {feature}: see `ringbolt cluster features`"))?;
         let (from, to) = (found.level, self.level.unwrap_or(found.max));
-        let value = json!({ "feature": feature, "from": from, "to": to });
-        if from == to {
+        let mut steps = Vec::new();
+        if from != to {
+            // Release f34460d reports success for streams.version, which it lacks.
+            if found.max == 0 && to > 0 {
+                return Err(
+                    format!("some brokers do not support {feature}: upgrade them first").into()
+                );
+            }
+            steps.push(Step { feature: feature.into(), from, to });
+        }
+        let is_plain = self.feature.is_none() && self.level.is_none();
+        if is_plain && let Some(defaults) = all.iter().find(|it| it.name == DEFAULTS_VERSION) {
+            if defaults.max == 0 {
+                return Err(format!(
+                    "some brokers do not support {DEFAULTS_VERSION}: upgrade them first"
+                )
+                .into());
+            }
+            if defaults.level < defaults.max {
+                steps.push(Step {
+                    feature: DEFAULTS_VERSION.into(),
+                    from: defaults.level,
+                    to: defaults.max,
+                });
+            }
+        }
+        let has_new_defaults =
+            steps.iter().any(|it| it.feature == DEFAULTS_VERSION && it.from == 0);
+        let changes: &[&str] = if has_new_defaults { &NEW_DEFAULTS } else { &[] };
+        let value = json!({ "feature": feature, "from": from, "to": to, "steps": steps, "changes": changes });
+        if steps.is_empty() {
             return connection.show(
                 &value,
                 format!(
@@ -147,36 +222,26 @@ impl Upgrade {
                 ),
             );
         }
-        // Release f34460d reports success for streams.version, which it lacks.
-        if found.max == 0 && to > 0 {
-            return Err(format!("some brokers do not support {feature}: upgrade them first").into());
+        let mut effects = String::from_iter(changes.iter().map(|it| format!("- {it}\n")));
+        if has_new_defaults {
+            effects.insert_str(0, &format!("With {DEFAULTS_VERSION} 1:\n"));
         }
-        let mut update = |validate_only| {
-            let feature_updates =
-                vec![FeatureUpdate { feature, max_version_level: to, ..Default::default() }].into();
-            let request = UpdateFeaturesRequest {
-                timeout_ms: admin.timeout_ms(),
-                feature_updates,
-                validate_only,
-            };
-            progress("Asking the controller", |_| {
-                admin.call(To::Controller, &request, |response| {
-                    check(response.error_code, response.error_message.as_deref())?;
-                    response
-                        .results
-                        .iter()
-                        .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
-                })
-            })
+        let list = |verb: &str| {
+            let each = steps
+                .iter()
+                .map(|it| format!("{}{verb} from {} to {}", it.feature, it.from, it.to));
+            Vec::from_iter(each).join(", and ")
         };
         if self.dry_run {
-            update(true)?;
-            return connection
-                .show(&value, format!("{feature} can go from {from} to {to}. {DRY_RUN}"));
+            steps.iter().try_for_each(|it| it.request(admin, true))?;
+            return connection.show(&value, format!("{effects}{}. {DRY_RUN}", list(" can go")));
         }
-        self.confirm.ask(format!("Raise {feature} from {from} to {to}? No node can go back to a release without that level."))?;
-        update(false)?;
-        connection.show(&value, format!("Raised {feature} from {from} to {to}."))
+        self.confirm.ask(format!(
+            "{effects}Raise {}? No node can go back to a release without that level.",
+            list("")
+        ))?;
+        steps.iter().try_for_each(|it| it.request(admin, false))?;
+        connection.show(&value, format!("Raised {}.", list("")))
     }
 }
 

@@ -67,7 +67,7 @@ enum Verb {
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Layout {
-    /// How many replicas [default: the controller's default.replication.factor]
+    /// How many replicas [default: default.replication.factor, or one for each broker up to 3]
     #[arg(short, long, alias = "replicas", value_name = "N")]
     replication_factor: Option<i16>,
     /// A setting of the topic, such as retention.ms=7d or cleanup.policy=compact

@@ -321,7 +321,7 @@ impl<E: Env> Partition<E> {
                 preparation = Preparation::RestartAtTier((tier.load)().await.map(Box::new));
             }
             let turns = (notices.turn_to_prepare().await, this.0.turn.take().await);
-            if role_ended.get() || !log.is_open() {
+            if role_ended.get().is_some() || !log.is_open() {
                 return;
             }
             if let Err(error) = Box::pin(this.prepare(preparation)).await
@@ -332,7 +332,7 @@ impl<E: Env> Partition<E> {
                 drop(turns);
                 env.sleep_until(env.now().after(pause)).await;
             }
-            if !role_ended.get() {
+            if role_ended.get().is_none() {
                 this.0.is_paused.set(false);
                 this.0.misplaced.set(true);
                 notices.note(log.identity());

@@ -35,8 +35,8 @@ pub struct Commit {
     pub(super) written: Watch,
     /// The high watermark of this leader epoch, closed with it.
     pub(super) high_watermark: Watch,
-    /// Whether this leader epoch has ended.
-    pub(super) ended: Rc<Cell<bool>>,
+    /// Set if this leader epoch has ended, or too few replicas are left in it.
+    pub(super) ended: Rc<Cell<Option<Lost>>>,
 }
 
 /// The watches of the latest epoch of an unbroken leadership, if that has had several. The log stays as it
@@ -52,6 +52,9 @@ pub enum Lost {
     /// This broker stopped leading. The next leader may have the batch or not.
     #[error("the leadership ended before the batch was durable; it may become so yet")]
     NotLeader,
+    /// Too few replicas were left in sync. The batch stays in the leader's log.
+    #[error("too few replicas were left in sync before the batch was committed")]
+    NotEnoughReplicas,
 }
 
 impl Commit {
@@ -76,7 +79,7 @@ impl Commit {
     }
 
     fn lost(&self) -> Lost {
-        if self.ended.get() { Lost::NotLeader } else { Lost::GivenUp }
+        self.ended.get().unwrap_or(Lost::GivenUp)
     }
 }
 

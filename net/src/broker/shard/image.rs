@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use coordinator::cluster::features::DEFAULTS_VERSION;
 use coordinator::image::Image;
 use coordinator::image::delta::Delta;
 use tiering::remote::Access;
@@ -38,6 +39,10 @@ impl<E: NetEnv> Shard<E> {
             self.partitions().archive().on_purges();
         }
         self.take_settings(&image);
+        if before.cluster().feature(DEFAULTS_VERSION) != image.cluster().feature(DEFAULTS_VERSION) {
+            // The level decides how many copies acks=all needs by default.
+            image.topics().for_each(|topic| self.partitions().configure(topic));
+        }
         if self.index == 0 {
             let is_read_only = self.partitions().archive().settings().is_read_only;
             self.options().remote.set_access(if is_read_only {

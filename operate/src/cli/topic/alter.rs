@@ -43,7 +43,10 @@ impl Alter {
         plan.set_replication_factor(&topic, factor)
             .map_err(|why| format!("{topic} cannot have {}: {why}", plural(factor, "replica")))?;
         let configs = admin.configs(&Resource::Topic(topic))?;
-        let min_isr = config::value(&configs, "min.insync.replicas");
+        // The default follows the replication factor.
+        let is_set =
+            configs.iter().any(|it| it.name == "min.insync.replicas" && it.source != "default");
+        let min_isr = config::value(&configs, "min.insync.replicas").filter(|_| is_set);
         let min_isr: usize = min_isr.and_then(|it| it.parse().ok()).unwrap_or(1);
         if factor < min_isr {
             note(format!(

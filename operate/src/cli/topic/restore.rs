@@ -28,7 +28,7 @@ pub(super) struct Line {
     /// The id of the old cluster, if the bucket has topics of several
     #[arg(long, value_name = "CLUSTER", allow_hyphen_values = true)]
     from: Option<String>,
-    /// How many replicas [default: as before, or the number of brokers if that is lower]
+    /// How many replicas [default: as before if there are enough brokers, and at least as many as a new topic gets]
     #[arg(short, long, alias = "replicas", value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Only commit the groups' saved offsets, to topics that are restored already
