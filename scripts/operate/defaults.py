@@ -10,7 +10,7 @@ import sys
 
 from apache import has, tool
 from mirrors import ok
-from nodes import Cluster, until
+from nodes import Cluster, Node, until
 
 
 def replicas(cluster: Cluster, topic: str) -> set[tuple[int, int]]:
@@ -27,14 +27,18 @@ def produce(address: str, topic: str, value: str, acks: str) -> subprocess.Compl
     return subprocess.run(command, input=value, capture_output=True, text=True, timeout=90)
 
 
+def make_controller(node: Node) -> None:
+    node.settings |= {"process.roles": "controller", "listeners": f"CONTROLLER://{node.controller}"}
+    del node.settings["inter.broker.listener.name"]
+
+
 def with_dedicated_controller() -> Cluster:
     """Node 1 is the only controller, and nodes 2 to 4 are brokers."""
     cluster = Cluster(4)
     controller, *brokers = cluster.nodes
     for node in cluster:
         node.settings["controller.quorum.voters"] = f"1@{controller.controller}"
-    controller.settings |= {"process.roles": "controller", "listeners": f"CONTROLLER://{controller.controller}"}
-    del controller.settings["inter.broker.listener.name"]
+    make_controller(controller)
     for node in brokers:
         node.settings |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{node.address},REPLICATION://{node.peer}"}
     cluster.env["RINGBOLT_BOOTSTRAP_SERVER"] = ",".join(node.address for node in brokers)
@@ -43,16 +47,19 @@ def with_dedicated_controller() -> Cluster:
 
 def trial_starting() -> None:
     cluster = Cluster(3)
-    late = cluster.nodes.pop()
+    # A new quorum needs all its voters. This one's broker is held back until its restart.
+    late, both_roles = cluster[3], dict(cluster[3].settings)
+    make_controller(late)
     with cluster:
         cluster.run("topic", "create", "hits", "-p", 2)
         cluster.run("produce", "hits", input="early\n")
         assert cluster.run("consume", "hits", "--group", "readers") == "early\n"
         assert replicas(cluster, "hits") == replicas(cluster, "__consumer_offsets") == {(3, 2)}
-        cluster.nodes.append(late)
+        late.stop()
+        late.settings = both_roles
         late.start()
         until(lambda: replicas(cluster, "hits") == replicas(cluster, "__consumer_offsets") == {(3, 3)}, "the third copies")
-    ok("the third voter gets its replicas before its first start")
+    ok("the third voter gets its replicas before its broker has registered")
 
     cluster = with_dedicated_controller()
     late = cluster.nodes.pop()

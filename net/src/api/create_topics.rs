@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator::cluster::Topic;
 use coordinator::cluster::acl::{Operation, Resource};
@@ -19,6 +20,10 @@ use crate::wire::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse, RequestTopic, ResponseConfig, ResponseTopic,
 };
 use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
+
+/// The longest wait for brokers that are still starting, and the pause between two looks at them.
+const BROKERS_WAIT_MAX: Duration = Duration::from_secs(5);
+const BROKERS_POLL: Duration = Duration::from_millis(50);
 
 /// Answers CreateTopics. When the response reports a topic as created, every shard knows it.
 pub async fn create_topics<E: NetEnv>(
@@ -49,6 +54,9 @@ pub async fn create_topics<E: NetEnv>(
     let (admitted, denied) = admin::admit(request.topics.iter(), |topic| topic.name, check);
     let mut topics: Vec<_> = denied.into_iter().map(|(name, code)| failed(name, code)).collect();
     if !admitted.is_empty() {
+        if admitted.iter().any(|it| it.replication_factor == -1 && it.assignments.is_empty()) {
+            await_brokers(shard, request.timeout_ms).await;
+        }
         let decision = Request::CreateTopics {
             topics: admitted.iter().map(new_topic).collect(),
             validate_only: request.validate_only,
@@ -72,6 +80,22 @@ pub async fn create_topics<E: NetEnv>(
     }
     topics.iter().for_each(|it| uncharged.settle(shard, context, &it.name, it.error_code));
     Ok(context.encode(&CreateTopicsResponse { topics: topics.into(), ..Default::default() }))
+}
+
+/// Gives the brokers of a starting cluster some time to register, if they are too few for the default replicas.
+/// Clients do not retry the refusal.
+async fn await_brokers<E: NetEnv>(shard: &Shard<E>, timeout_ms: i32) {
+    let (env, options) = (shard.env(), shard.options());
+    let lacks_brokers = || {
+        let image = shard.image();
+        let defaults = options.topic_defaults(&image);
+        defaults.are_finalized() && image.brokers().count() < defaults.replicas() as usize
+    };
+    let patience = Duration::from_millis(u64::try_from(timeout_ms / 2).unwrap_or(0));
+    let until = env.now().after(patience.min(BROKERS_WAIT_MAX));
+    while options.quorum.is_some() && lacks_brokers() && env.now() < until {
+        env.sleep_until(env.now().after(BROKERS_POLL)).await;
+    }
 }
 
 fn new_topic(topic: &RequestTopic<'_>) -> NewTopic {
