@@ -86,12 +86,14 @@ impl<'a> Comparison<'a> {
 
     fn while_unsure(&self, min_isr: usize) -> Option<Election> {
         let Partition { replicas, isr, last_leader, .. } = self.partition;
-        // An acknowledged record may be on any `min_isr` of the replicas.
-        let witnesses = self.logs().filter(|(one, _)| self.is_complete(*one)).count();
+        let has_records = self.logs().any(|(_, log)| log.end > Offset::ZERO);
+        // An acknowledged record may be on any `min_isr` of the replicas. One that a lost move has emptied proves nothing.
+        let is_witness = |(one, log): &(BrokerId, &LogEnd)| {
+            self.is_complete(*one) && (log.end > Offset::ZERO || !has_records)
+        };
+        let witnesses = self.logs().filter(is_witness).count();
         // Empty logs on emptied disks would begin the partition anew without a word.
-        let has_survivor = !isr.is_empty()
-            || last_leader.is_some()
-            || self.logs().any(|(_, log)| log.end > Offset::ZERO);
+        let has_survivor = has_records || !isr.is_empty() || last_leader.is_some();
         self.best()
             .filter(|_| witnesses > replicas.len() - min_isr || self.has_all() && has_survivor)
     }

@@ -4,6 +4,7 @@
 
 mod assignors;
 mod brokers;
+mod comparisons;
 mod consumer_cases;
 mod controller;
 mod controller_wire;

@@ -46,7 +46,7 @@ pub(super) const RECOVERY_TIMEOUT: Setting = row(
     Values::Number(0, i32::MAX as i64),
     "10000",
     "milliseconds",
-    "After a crash of all replicas, how long an election waits for another log to compare with.",
+    "How long an unclean election, or one after a crash of all replicas, waits for more logs to compare.",
     Apply::Checked,
 );
 

@@ -92,6 +92,7 @@ fn an_unsure_partition_goes_by_the_logs_and_not_by_its_lists() {
     assert_eq!(elect(&[1], &[], 1, [LONG, NEWER, None]), None);
     assert_eq!(elect(&[1], &[2, 3], 2, [LONG, NEWER, None]), best(2));
     assert_eq!(elect(&[1], &[3], 2, [LONG, NEWER, None]), None, "broker 2 may be a backup");
+    assert_eq!(elect(&[1], &[2, 3], 2, [LONG, EMPTY, None]), None, "a move may have emptied it");
     assert_eq!(elect(&[], &[], 2, [SHORT, LONG, LONG]), best(2));
     assert_eq!(elect(&[1], &[], 2, [EMPTY, EMPTY, EMPTY]), best(1));
     assert_eq!(elect(&[], &[], 2, [EMPTY, EMPTY, EMPTY]), None, "all disks were emptied");

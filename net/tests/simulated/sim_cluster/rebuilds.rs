@@ -53,11 +53,15 @@ impl World {
 
     async fn rebuild_quorum(&self, bears_lost_disk: bool) -> Kept {
         let survivor = self.some(Role::votes);
-        self.event(&survivor.name(), format_args!("will be the survivor"));
-        self.crash(survivor);
         let others = Vec::from_iter(self.machines.iter().filter(|it| it.id != survivor.id));
         let mut brokers = Vec::from_iter(others.iter().copied().filter(|it| it.role.serves()));
-        for _ in 0..self.random.between(1, 8) {
+        self.random_order(&mut brokers);
+        self.event(&survivor.name(), format_args!("will be the survivor"));
+        if survivor.role == Role::Coordinator && self.random.chance(1, 2) {
+            self.outdate_lone_replica(survivor, &brokers).await;
+        }
+        self.crash(survivor);
+        for _ in 0..self.random.below(6) {
             self.stumble(brokers[self.random.below(brokers.len() as u64) as usize]).await;
         }
         self.random_order(&mut brokers);
@@ -78,6 +82,21 @@ impl World {
         self.rebuild_on(survivor).await?;
         self.begin_in_any_order().await;
         self.add_voters(|| survivor, &lost, &[]).await
+    }
+
+    /// Ends the survivor while only the first of the `brokers` is in sync. Then the others take over from that one.
+    async fn outdate_lone_replica(&self, survivor: &Machine, brokers: &[&Machine]) {
+        let (lone, others) = brokers.split_first().expect("there are three");
+        self.begin_one(lone);
+        for other in others {
+            self.crash(other);
+            self.pause(200, 1_200).await;
+        }
+        self.crash(survivor);
+        others.iter().for_each(|other| self.begin_one(other));
+        self.pause(1_000, 2_500).await;
+        self.crash_with_unreplicated_records(lone).await;
+        self.pause(500, 1_500).await;
     }
 
     /// Does what `ringbolt quorum rebuild` does.

@@ -1,0 +1,100 @@
+//! Elections that wait for the replicas' logs.
+
+use std::time::Duration;
+
+use coordinator::cluster::Incarnation;
+use coordinator::cluster::features::{FeatureRange, REPORTS_LOGS};
+use coordinator::config::Config;
+use coordinator::controller::{
+    Change, ElectionKind, LogEnd, LogReport, Registration, Reply, Report, Request, Why,
+};
+use engine::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+
+use crate::controller::alone::{Alone, registration, set, topic};
+
+const SESSION: Duration = Duration::from_secs(2);
+
+fn run_id(broker: i32, number: u128) -> Incarnation {
+    Incarnation(number << 64 | (broker as u128) << 32)
+}
+
+/// A run of a broker that reports its logs, in a directory that remembers `previous`.
+fn run(broker: i32, number: u128, previous: &[Incarnation]) -> Registration {
+    let (incarnation, previous) = (run_id(broker, number), Some(previous.to_vec()));
+    let mut run = Registration { incarnation, previous, ..registration(broker) };
+    run.features.insert(REPORTS_LOGS.into(), FeatureRange::OFF);
+    run
+}
+
+/// Three brokers in their first runs, and the topic `t` on all of them.
+fn three(min_isr: &str) -> Alone {
+    let mut c = Alone::new(Config::default(), 1);
+    (1..=3).for_each(|broker| drop(c.join(run(broker, 1, &[]))));
+    assert_eq!(c.create_one(topic("t", 1, 3)), None);
+    assert_eq!(c.alter("t", Change::Edit(vec![set("min.insync.replicas", min_isr)])), None);
+    c
+}
+
+/// The leader after a broker has reported a log with this end, for which it has waited long.
+fn report(c: &mut Alone, broker: i32, end: u64) -> Option<i32> {
+    let id =
+        TopicPartition { topic: c.cluster.topic("t").unwrap().id, partition: PartitionIndex(0) };
+    let log = LogEnd::new(Offset::ZERO..Offset::new(end), &[(LeaderEpoch(0), Offset::ZERO)]);
+    let mut log = LogReport::new(c.partition("t", 0).leader_epoch, Some(log), false);
+    log.is_overdue = true;
+    let known = c.cluster.broker(BrokerId(broker)).unwrap();
+    let mut report = Report::new(known.id, known.epoch);
+    report.logs.insert(id, log);
+    c.soft.on_report(report);
+    c.beat(broker);
+    c.partition("t", 0).leader.map(|leader| leader.0)
+}
+
+fn elect_unclean(c: &mut Alone) -> Result<i32, Why> {
+    let request = Request::ElectLeaders { kind: ElectionKind::Unclean, partitions: None };
+    let Reply::ElectedLeaders(mut elected) = c.ask(request) else { panic!() };
+    elected.remove(0).2.map(|()| c.partition("t", 0).leader.unwrap().0).map_err(|it| it.why)
+}
+
+#[test]
+fn copies_of_the_last_runs_wait_for_all_logs_and_need_no_operator() {
+    let mut c = three("2");
+    c.pass(SESSION, &[]);
+    (1..=3).for_each(|broker| drop(c.join(run(broker, 2, &[run_id(broker, 1).copied()]))));
+    // The partition itself remembers the doubt.
+    c.join(run(3, 3, &[run_id(3, 2)]));
+    assert_eq!(
+        [(3, 5), (1, 7), (2, 9)].map(|(broker, end)| report(&mut c, broker, end)),
+        [None, None, Some(2)]
+    );
+    assert!(c.partition("t", 0).elr.is_empty(), "the shorter logs are not eligible");
+    assert_eq!(c.replayed(), c.cluster);
+}
+
+#[test]
+fn copies_that_have_missed_a_run_wait_for_an_operator() {
+    let mut c = three("2");
+    (1..=3).for_each(|broker| drop(c.join(run(broker, 2, &[run_id(broker, 1)]))));
+    c.pass(SESSION, &[]);
+    (1..=3).for_each(|broker| drop(c.join(run(broker, 3, &[run_id(broker, 1).copied()]))));
+    assert_eq!(
+        [(3, 5), (2, 9), (1, 7)].map(|(broker, end)| report(&mut c, broker, end)),
+        [None; 3]
+    );
+    assert_eq!(elect_unclean(&mut c), Ok(2));
+}
+
+#[test]
+fn an_unclean_election_waits_for_each_running_replica_and_leaps_the_epoch() {
+    let mut c = three("1");
+    c.pass(SESSION, &[1]);
+    c.pass(SESSION, &[]);
+    c.beat(2);
+    c.beat(3);
+    let before = c.partition("t", 0).leader_epoch;
+    assert_eq!(report(&mut c, 2, 5), None);
+    assert_eq!(elect_unclean(&mut c), Err(Why::EligibleLeadersNotAvailable));
+    assert_eq!(report(&mut c, 3, 9), None);
+    assert_eq!(elect_unclean(&mut c), Ok(3));
+    assert!(c.partition("t", 0).leader_epoch.has_leapt_since(before));
+}
