@@ -17,6 +17,7 @@ use crate::env::real::RealEnv;
 use crate::env::{Env, Queue, Trouble};
 use crate::ids::{PartitionIndex, TopicId, TopicPartition};
 use crate::journal::{self, Journal, Outcome, Replayed};
+use crate::log::recovery::Expected;
 use crate::log::{Disk, Log, Shared, Writeback};
 use crate::wait::Turns;
 
@@ -287,13 +288,22 @@ impl<E: Env> Store<E> {
         journal.resize(options::parts_max(all / share.stores as u64, part_bytes), share.is_parked);
     }
 
-    /// Opens the log in the subdirectory `name` with the default settings, or creates it.
+    /// Opens the log in the subdirectory `name`, or creates it. A log that this store has opened before keeps its
+    /// settings, and any other has the defaults. Fails with [`StoreError::Open`] if a segment is missing or short.
     pub async fn log(&self, name: &str) -> Result<StoreLog<E>, StoreError> {
-        self.log_with(name, LogConfig::default()).await
+        self.open_log(name, None).await
     }
 
-    /// The same with other settings. A log that is open already takes them, and is shared.
+    /// Like [`Store::log`], with these settings. A log that is open already takes them, and is shared.
     pub async fn log_with(&self, name: &str, config: LogConfig) -> Result<StoreLog<E>, StoreError> {
+        self.open_log(name, Some(Rc::new(config))).await
+    }
+
+    async fn open_log(
+        &self,
+        name: &str,
+        config: Option<Rc<LogConfig>>,
+    ) -> Result<StoreLog<E>, StoreError> {
         let Inner { env, dir, shared, logs, .. } = &*self.0;
         let is_plain = matches!(Path::new(name).components().next(), Some(Component::Normal(it)) if it == name);
         if !is_plain || name == journal::DIR {
@@ -302,9 +312,10 @@ impl<E: Env> Store<E> {
         let _turn = self.0.turns.take().await;
         self.ensure_started()?;
         let known = logs.borrow().get(name).cloned();
+        let config = config.or_else(|| known.as_ref().map(Log::config)).unwrap_or_default();
         if let Some(log) = known {
             if log.is_open() {
-                log.configure(Rc::new(config));
+                log.configure(config);
                 return Ok(StoreLog::new(log));
             }
             // Its tasks must have ended. Opening reports a failed device.
@@ -312,8 +323,10 @@ impl<E: Env> Store<E> {
         }
         let identity =
             TopicPartition { topic: TopicId::from_bytes([0; 16]), partition: PartitionIndex(0) };
-        let opened = Log::open(env, &dir.join(name), identity, Rc::new(config), shared).await;
-        let (log, _) = opened.map_err(|source| StoreError::Open { dir: dir.join(name), source })?;
+        let dir = dir.join(name);
+        let opened =
+            Log::open_verified(env, &dir, identity, config, shared, Expected::default()).await;
+        let (log, _) = opened.map_err(|source| StoreError::Open { dir, source })?;
         logs.borrow_mut().insert(name.to_owned(), log.clone());
         Ok(StoreLog::new(log))
     }

@@ -3,8 +3,10 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use engine::config::LogConfig;
 use engine::env::real::{self, RealEnv, Runtime};
 use engine::ids::Offset;
+use engine::log::OpenError;
 use engine::store::IoMode;
 use engine::{Store, StoreError, StoreOptions};
 use futures_lite::future::{yield_now, zip};
@@ -96,4 +98,47 @@ fn a_run_that_ends_early_gives_its_directory_up() {
         log.read(Offset::ZERO).await
     });
     assert_eq!(second.unwrap().len(), 2);
+}
+
+#[test]
+fn a_log_that_lacks_any_segment_does_not_open() {
+    const SEGMENTS: usize = 4;
+    for lost in 0..SEGMENTS {
+        let dir = tempfile::tempdir().unwrap();
+        engine::run(async |env| {
+            let store = Store::open(&env, dir.path()).await?;
+            let config = LogConfig { segment_bytes: 1 << 20, ..LogConfig::default() };
+            let log = store.log_with("t", config).await?;
+            for _ in 0..SEGMENTS {
+                log.append([vec![1; 600_000]]).await?;
+            }
+            store.close().await
+        })
+        .unwrap();
+        std::fs::remove_file(dir.path().join(format!("t/{lost:020}.log"))).unwrap();
+        let opened =
+            engine::run(async |env| Store::open(&env, dir.path()).await?.log("t").await.map(drop));
+        let Err(StoreError::Open { source: OpenError::Incomplete { from, to, .. }, .. }) = opened
+        else {
+            panic!("without segment {lost}: {opened:?}");
+        };
+        assert_eq!((from.value(), to.value()), (lost as u64, lost as u64 + 1));
+    }
+}
+
+#[test]
+fn a_further_handle_leaves_the_settings_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    engine::run(async |env| {
+        let store = Store::open(&env, dir.path()).await?;
+        let kept = |retention_ms| LogConfig { retention_ms, ..LogConfig::default() };
+        let first = store.log_with("t", kept(None)).await?;
+        store.log("t").await?;
+        assert_eq!(first.log().config().retention_ms, None);
+        store.log_with("t", kept(Some(5))).await?;
+        first.log().close().await.unwrap();
+        assert_eq!(store.log("t").await?.log().config().retention_ms, Some(5));
+        store.close().await
+    })
+    .unwrap();
 }
