@@ -1,6 +1,6 @@
 //! The partitions that a shard owns: opened when first needed, configured, closed, removed.
 //!
-//! * [`append`], [`read`] and [`query`] use a partition. [`throttle`] slows the reads for a replica that is being rebuilt.
+//! * [`append`], [`read`] and [`query`] use a partition, and [`retries`] checks duplicates. [`throttle`] slows the reads for a replica that is being rebuilt.
 //! * [`roles`] gives a partition its role, and `lost` decides the fate of a replica that lacks records.
 //! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
 //! * `scrub` looks for damage, and [`repair`] mends it from other replicas. `renewal` rebuilds a whole copy once `proof` has
@@ -60,6 +60,7 @@ pub mod read;
 mod recount;
 mod renewal;
 pub mod repair;
+pub mod retries;
 pub mod roles;
 pub(super) mod scrub;
 mod stale;

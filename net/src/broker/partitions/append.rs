@@ -28,6 +28,7 @@ use smallvec::SmallVec;
 use crate::broker::context::ShardContext;
 use crate::broker::deadline::in_time;
 pub use crate::broker::forwarded::serve;
+use crate::broker::partitions::retries::{self, Comparison};
 use crate::broker::partitions::{Partitions, Unavailable};
 use crate::broker::producers;
 use crate::broker::queues::Work;
@@ -191,7 +192,7 @@ enum Wait {
     Journal,
     /// Other logs hold all file descriptors.
     Descriptor,
-    /// Its validation or recompression takes longer than a turn.
+    /// Its validation or recompression takes longer than a turn, or it may be a duplicate.
     Thread,
 }
 
@@ -396,7 +397,8 @@ fn try_append<E: NetEnv>(
     }
 }
 
-/// Validates and appends a batch; `None` if that turns out to take longer than a turn.
+/// Validates and appends a batch; `None` if that turns out to take longer than a turn. So does a duplicate, which is
+/// compared with the stored batch.
 fn in_turn<E: NetEnv>(
     partitions: &Rc<Partitions<E>>,
     call: &ProduceCall,
@@ -430,7 +432,10 @@ fn in_turn<E: NetEnv>(
     let ticket =
         stored.and_then(|stored| append(partitions, &partition, &stored, call, part.guard));
     *now = partitions.cx.took(ProduceRequest::KEY, Stage::Write, checked);
-    Some(ticket)
+    match ticket {
+        Ok(ticket) if ticket.appended.duplicate => None,
+        ticket => Some(ticket),
+    }
 }
 
 /// Appends a batch that had a `reason` to wait, however long that takes. It waits for followers at most `until` then.
@@ -482,7 +487,37 @@ async fn append_after<E: NetEnv>(
         partition.greet(kept.batch().producer())?;
         return Err(Unavailable::NotLeader.into());
     }
-    append(partitions, &partition, &kept.batch(), call, part.guard)
+    let batch = kept.batch();
+    let ticket = append(partitions, &partition, &batch, call, part.guard)?;
+    if ticket.appended.duplicate {
+        ensure_retry(partitions, &partition, &batch).await?;
+    }
+    Ok(ticket)
+}
+
+const NO_RETRY: &str = "another batch was stored with this producer id and sequence";
+
+/// Refuses a batch that has the numbers of a stored one, and other records.
+async fn ensure_retry<E: NetEnv>(
+    partitions: &Partitions<E>,
+    partition: &Partition<E>,
+    batch: &Checked<'_>,
+) -> Result<(), Failure> {
+    let epoch = partition.epoch();
+    let is_retry = match retries::compare(partition.log(), batch).await {
+        Comparison::Decided(is_retry) => is_retry,
+        Comparison::Open(pair) => {
+            aside(partitions, pair.kind, move || pair.has_same_records()).await
+        }
+    };
+    if is_retry {
+        Ok(())
+    } else if partition.is_leader() && partition.epoch() == epoch {
+        Err(Failure::Request(ErrorCode::OutOfOrderSequenceNumber, NO_RETRY))
+    } else {
+        // The log may have been truncated before it was read.
+        Err(Unavailable::NotLeader.into())
+    }
 }
 
 /// Waits until the partition may keep a file open, behind few other claims.
