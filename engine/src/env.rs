@@ -10,7 +10,7 @@ use std::io::{self, IoSlice};
 use std::ops::{Deref, Range};
 use std::path::Path;
 
-use crate::time::{Clock, Instant, Timestamp};
+use crate::time::{Clock, Instant, Steady, Timestamp};
 
 mod descriptor;
 pub(crate) mod memory;
@@ -287,12 +287,17 @@ pub trait Env: Clone + 'static {
             Clock::Own | Clock::Unsure => own,
         }
     }
-    /// The time by which data expires: [`Env::wall`]. While the time is unknown it is
-    /// [`Timestamp::NONE`], so that nothing expires.
+    /// The limit of [`Env::wall_for_ages`]; none at first.
+    fn steady(&self) -> Option<Steady>;
+    /// Uses this limit from now on.
+    fn set_steady(&self, steady: Steady);
+    /// The time by which data expires: [`Env::wall`], unless that has jumped ahead of [`Env::steady`].
+    /// While the time is unknown it is [`Timestamp::NONE`], so that nothing expires.
     fn wall_for_ages(&self) -> Timestamp {
-        match self.clock() {
-            Clock::Unsure => Timestamp::NONE,
-            Clock::Own | Clock::Agreed(_) => self.wall(),
+        match (self.clock(), self.steady()) {
+            (Clock::Unsure, _) => Timestamp::NONE,
+            (_, Some(steady)) => steady.limit(self.now(), self.wall()),
+            (_, None) => self.wall(),
         }
     }
     /// Waits until `at`; at once if it has passed.

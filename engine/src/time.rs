@@ -96,6 +96,33 @@ impl Agreed {
     }
 }
 
+/// A wall time that goes on by the monotonic clock, so it never jumps. No data expires by a later time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Steady {
+    /// A moment on the monotonic clock.
+    pub at: Instant,
+    /// The steady time at that moment.
+    pub wall: Timestamp,
+}
+
+impl Steady {
+    /// The largest step of a wall clock that is no jump, in milliseconds. A node may step by as much
+    /// while it stays near the [`Agreed`] time.
+    pub const STEP_MAX_MILLIS: u64 = 2 * Agreed::APART_MAX_MILLIS;
+
+    /// The steady time at `now`.
+    pub fn time(&self, now: Instant) -> Timestamp {
+        let since = i64::try_from(now.since(self.at).as_millis()).unwrap_or(i64::MAX);
+        Timestamp(self.wall.0.saturating_add(since))
+    }
+
+    /// The time `wall`, or the steady time if `wall` has jumped ahead of it.
+    pub fn limit(&self, now: Instant, wall: Timestamp) -> Timestamp {
+        let steady = self.time(now);
+        if wall.millis_since(steady) > Steady::STEP_MAX_MILLIS { steady } else { wall }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -96,6 +96,11 @@ impl Filter {
         }
     }
 
+    /// Removes tombstones and markers by this time. New horizons still count from the wall time.
+    pub(crate) fn expiring_by(self, now: Timestamp) -> Filter {
+        Filter { now, ..self }
+    }
+
     /// Removes no tombstone and no marker `from` an offset on, because a replica may still need them.
     pub(crate) fn holding(self, from: Offset) -> Filter {
         Filter { held_from: from, ..self }

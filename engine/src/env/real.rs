@@ -18,7 +18,7 @@ use nix::sys::statvfs::{Statvfs, statvfs};
 
 use super::activity::{Activity, Tracked};
 use super::{Entry, Env, Open, Queue, Space};
-use crate::time::{Clock, Instant, Timestamp};
+use crate::time::{Clock, Instant, Steady, Timestamp};
 
 mod device;
 mod epoll;
@@ -77,6 +77,7 @@ struct Shard {
     tasks: Tasks,
     line: Line,
     clock: Cell<Clock>,
+    steady: Cell<Option<Steady>>,
     /// The loop's count of its turns when [`Env::turn`] last saw it change, and when that was.
     turn: Cell<(u64, Instant)>,
     /// The log directories: see [`Env::add_volume`].
@@ -98,6 +99,7 @@ impl RealEnv {
             tasks,
             line: Line::default(),
             clock: Cell::default(),
+            steady: Cell::default(),
             turn: Cell::new((0, Instant::ZERO)),
             volumes: RefCell::default(),
             elsewhere: Rc::new(Device::new(
@@ -235,6 +237,14 @@ impl Env for RealEnv {
 
     fn set_clock(&self, clock: Clock) {
         self.0.clock.set(clock);
+    }
+
+    fn steady(&self) -> Option<Steady> {
+        self.0.steady.get()
+    }
+
+    fn set_steady(&self, steady: Steady) {
+        self.0.steady.set(Some(steady));
     }
 
     fn own_wall(&self) -> Timestamp {

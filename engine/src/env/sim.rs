@@ -37,7 +37,7 @@ use self::executor::Group;
 use self::file::Doing;
 use self::node::nothing;
 use super::{Entry, Env, Open, Queue, Space};
-use crate::time::{Clock, Instant, Timestamp};
+use crate::time::{Clock, Instant, Steady, Timestamp};
 
 mod disk;
 pub mod drawn;
@@ -154,11 +154,19 @@ struct Shard {
     life: Group,
     random: Random,
     clock: Cell<Clock>,
+    steady: Cell<Option<Steady>>,
 }
 
 impl SimEnv {
     fn new(executor: Executor, node: Node, life: Group, random: Random) -> SimEnv {
-        SimEnv(Rc::new(Shard { executor, node, life, random, clock: Cell::default() }))
+        SimEnv(Rc::new(Shard {
+            executor,
+            node,
+            life,
+            random,
+            clock: Cell::default(),
+            steady: Cell::default(),
+        }))
     }
 
     /// The machine it runs on.
@@ -194,6 +202,14 @@ impl Env for SimEnv {
 
     fn set_clock(&self, clock: Clock) {
         self.0.clock.set(clock);
+    }
+
+    fn steady(&self) -> Option<Steady> {
+        self.0.steady.get()
+    }
+
+    fn set_steady(&self, steady: Steady) {
+        self.0.steady.set(Some(steady));
     }
 
     fn own_wall(&self) -> Timestamp {

@@ -1,4 +1,5 @@
-//! Which batches are too old for their producers to retry them.
+//! The ages of batches by the monotonic clock: which are too old for their producers to retry them, and which have
+//! been stored for longer than the retention, whatever the wall clock says.
 //!
 //! A replica that catches up copies hours of batches in seconds. If it took all their producers for active, it could
 //! evict none of them, and would admit no new one. Timestamps do not tell, because clients choose them. So a leader
@@ -19,6 +20,8 @@ pub(crate) struct Ages {
     pub aged: Offset,
     /// The next value of that, and when the log ended there.
     sample: Option<(Offset, Instant)>,
+    /// Two earlier ends for [`Ages::stored_for`], each with its time; the older one first.
+    stored: [Option<(Offset, Instant)>; 2],
 }
 
 impl Ages {
@@ -26,14 +29,28 @@ impl Ages {
     pub fn note(&mut self, end: Offset, now: Instant) {
         let (then, at) = *self.sample.get_or_insert((end, now));
         if now.since(at) >= Duration::from_millis(RETRY_MS) {
-            *self = Ages { aged: self.aged.max(then), sample: Some((end, now)) };
+            (self.aged, self.sample) = (self.aged.max(then), Some((end, now)));
         }
+    }
+
+    /// An offset below which all batches have been in the log for longer than `period`. The log ends at `end`.
+    /// With regular calls, a batch is below it after two periods.
+    pub fn stored_for(&mut self, period: Duration, end: Offset, now: Instant) -> Offset {
+        let is_old = |&(_, at): &(Offset, Instant)| now.since(at) > period;
+        let [older, newer] = &mut self.stored;
+        if newer.as_ref().is_none_or(is_old) {
+            *older = newer.replace((end, now));
+        }
+        older.filter(is_old).map_or(Offset::ZERO, |(then, _)| then)
     }
 
     /// Other batches may come to the offsets from `end` on.
     pub fn truncate_to(&mut self, end: Offset) {
         self.aged = self.aged.min(end);
         self.sample = self.sample.map(|(then, at)| (then.min(end), at));
+        for (then, _) in self.stored.iter_mut().flatten() {
+            *then = end.min(*then);
+        }
     }
 
     /// The latest time at which a leader may have taken the batch at this offset.

@@ -261,7 +261,7 @@ impl<E: Env> Inner<E> {
             it => it.tombstones_held,
         };
         let done = Compacted { cleaned, ..Compacted::default() };
-        let (log, now, behind, extents) = (self, self.env.wall(), 0, Vec::new());
+        let (log, now, behind, extents) = (self, self.env.wall_for_ages(), 0, Vec::new());
         let mut round = Round {
             log,
             config,
@@ -386,7 +386,8 @@ impl<E: Env> Round<'_, E> {
         let hasty = self.log.shared.bounds.has(Mutant::RemoveMarksEarly);
         let retention = self.config.delete_retention_ms;
         let producers = self.producers(map.known_to(), &written, &aborts);
-        let mut filter = Filter::new(&map, &aborts, self.now, retention, producers)
+        let mut filter = Filter::new(&map, &aborts, self.log.env.wall(), retention, producers)
+            .expiring_by(self.now)
             .holding(self.tombstones_held)
             .keeping_markers(dirty.dirty_bytes == 0)
             .hasty(hasty)

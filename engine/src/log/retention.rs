@@ -8,6 +8,7 @@
 
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::{Inner, Log, Mutant, ReadError, Status};
 use crate::config::LogConfig;
@@ -44,6 +45,13 @@ pub fn outlived(latest: Option<Timestamp>, config: &LogConfig, now: Timestamp) -
         (Some(max), Some(latest)) => latest.0 >= 0 && now.millis_since(latest) > max,
         _ => false,
     }
+}
+
+/// Whether a segment's largest timestamp is no reason to keep it, if it has been stored for longer than `retention.ms`.
+/// A timestamp that the topic would refuse as too far ahead of `wall` comes from a clock that was wrong.
+fn is_old_or_misdated(latest: Option<Timestamp>, config: &LogConfig, wall: Timestamp) -> bool {
+    outlived(latest, config, wall)
+        || latest.is_some_and(|it| it.millis_since(wall) > config.timestamp_after_max_ms)
 }
 
 /// Why records were not deleted.
@@ -202,16 +210,26 @@ impl<E: Env> Inner<E> {
         }
         let sizes: Vec<u64> = segments.iter().map(|segment| segment.size.get()).collect();
         let mut goes = over_size(&sizes, &config).min(REMOVED_AT_ONCE_MAX);
-        while goes < segments.len().min(REMOVED_AT_ONCE_MAX)
-            && config.retention_ms.is_some()
-            && outlived(self.latest(&segments[goes]).await?, &config, now)
-        {
+        let end_of = |at: usize| segments.get(at + 1).map_or(end, |next| next.base);
+        // The monotonic clock keeps retention going while the wall clock is in doubt.
+        let period =
+            config.retention_ms.filter(|_| now != Timestamp::NONE).map(Duration::from_millis);
+        let stored_long = period.map_or(Offset::ZERO, |period| {
+            self.state.borrow_mut().ages.stored_for(period, end, self.env.now())
+        });
+        while goes < segments.len().min(REMOVED_AT_ONCE_MAX) && config.retention_ms.is_some() {
+            let latest = self.latest(&segments[goes]).await?;
+            let is_due = outlived(latest, &config, now)
+                || end_of(goes) <= stored_long
+                    && is_old_or_misdated(latest, &config, self.env.wall());
+            if !is_due {
+                break;
+            }
             goes += 1;
             self.env.turn().await;
         }
         let as_many = goes == REMOVED_AT_ONCE_MAX;
         // Nothing above the high watermark goes.
-        let end_of = |at: usize| segments.get(at + 1).map_or(end, |next| next.base);
         while goes > 0 && end_of(goes - 1) > bound {
             goes -= 1;
         }

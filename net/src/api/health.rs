@@ -66,6 +66,9 @@ pub async fn describe<E: NetEnv>(
             false => -1,
         });
     let handover_age = health.handed_over_at().map(|at| shard.env().wall().millis_since(at));
+    let (env, wall) = (shard.env(), shard.env().wall());
+    let steady = env.steady().filter(|_| shard.knows_time());
+    let clock_jump_ms = steady.map_or(0, |it| wall.millis_since(it.limit(env.now(), wall)));
     let [produced_bytes, fetched_bytes] =
         shard.options().metrics.client_bytes().map(u64::cast_signed);
     Ok(context.encode(&DescribeHealthResponse {
@@ -86,6 +89,7 @@ pub async fn describe<E: NetEnv>(
         resigned: read(&health.resigned),
         awaiting_logs: read(&health.awaiting_logs),
         handover_age_ms: handover_age.map_or(-1, u64::cast_signed),
+        clock_jump_ms: clock_jump_ms.cast_signed(),
         failed_dirs: shard.stores.dirs.all.iter().filter(|dir| dir.has_failed()).count() as i32,
         offline: read(&health.unscrubbed),
         shards: shard.count as i32,

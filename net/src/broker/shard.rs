@@ -10,6 +10,7 @@
 //! * [`forwarded`] appends for other shards, and `ready_set` tells a consumer or follower which partitions have changed.
 //! * [`isr`] and `decide` talk to the controller. `handover` gives up leaderships that no follower reaches.
 //! * `background` begins the rounds of maintenance, and `scrubber` those of the scrub. [`strays`] removes leftover files, and [`survey`] serves the metrics.
+//! * `steady` keeps the time by which data expires.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -44,6 +45,7 @@ mod queries;
 pub(crate) mod ready_set;
 pub(crate) mod scrubber;
 mod start;
+pub(crate) mod steady;
 pub mod strays;
 pub mod survey;
 mod width;

@@ -292,8 +292,7 @@ impl<E: NetEnv> Lifecycle<E> {
         }
     }
 
-    /// The time to report to the controller. A standalone broker has no clock to compare with, and
-    /// follows its own even if it jumps.
+    /// The time to report to the controller. A standalone broker has no clock to compare with.
     fn own_clock(&self) -> Option<Timestamp> {
         let shard = &self.0.shard;
         shard.options().quorum.as_ref().map(|_| shard.env().own_wall())

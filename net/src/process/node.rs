@@ -21,7 +21,7 @@ use crate::broker::background;
 use crate::broker::calls::ShardEnds;
 use crate::broker::concurrency::together;
 use crate::broker::isr;
-use crate::broker::shard::{Options, Shard};
+use crate::broker::shard::{Options, Shard, steady};
 use crate::broker::survey;
 use crate::cluster::controller_server;
 use crate::cluster::lifecycle::Lifecycle;
@@ -136,6 +136,7 @@ pub async fn run_shard<E: NetEnv>(
             // A log may have been on any shard before.
             let _ = shard.phase.replayed.reach(count as u64 - 1).await;
             shard.prepare().await?;
+            Box::pin(steady::begin(&shard)).await;
             let access = metadata::start(&shard).await?;
             let own = shard.clone();
             let fail = move |at, why: String| own.stores.shared(at).disk.fail(&why);

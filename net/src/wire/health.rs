@@ -118,6 +118,8 @@ message! {
         produced_bytes: i64 [0.., tag 6] = -1,
         /// The bytes of the batches that it has sent to consumers; -1 before 0.3.
         fetched_bytes: i64 [0.., tag 7] = -1,
+        /// How far its clock has jumped ahead of the time by which its data expires.
+        clock_jump_ms: i64 [0.., tag 17],
     }
 
     /// The release and the troubles of a dedicated controller.

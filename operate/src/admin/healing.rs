@@ -56,6 +56,8 @@ pub struct Healing {
     pub metadata_dir: Option<DirProgress>,
     /// How far its machine's clock is ahead of the caller's, in milliseconds; `None` before 0.3.
     pub clock_ahead_ms: Option<i64>,
+    /// How far its clock has jumped ahead of the time by which its data expires, in milliseconds.
+    pub clock_jump_ms: u64,
     /// The dedicated controllers that have answered it, by id. Only the first broker that answers is asked for them.
     pub controllers: BTreeMap<i32, ControllerHealth>,
 }
@@ -191,6 +193,7 @@ impl Healing {
                 .collect(),
             metadata_dir: response.metadata_dirs.first().map(|dir| DirProgress::of(&dir)),
             clock_ahead_ms: ahead(response.wall_ms),
+            clock_jump_ms: count(response.clock_jump_ms),
             controllers: controllers.collect(),
         })
     }

@@ -27,7 +27,8 @@ impl Archive {
 
     async fn try_evict(&self, job: &Job) -> Result<(), String> {
         let Some((tier, standing)) = job.tier().zip(job.replica.standing()) else { return Ok(()) };
-        let (local, now) = (job.policy.get().local, self.host.wall_for_ages());
+        // An eviction loses nothing, so a clock that is in doubt must not hold it up.
+        let (local, now) = (job.policy.get().local, self.host.wall());
         let segments = job.replica.outline(Offset::ZERO);
         let (mut to, mut newer) = (tier.start, segments.iter().map(|it| it.bytes).sum::<u64>());
         for segment in segments.iter().take_while(|it| it.offsets.end <= tier.frontier()) {

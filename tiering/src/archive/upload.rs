@@ -134,7 +134,7 @@ impl Archive {
         for segment in segments.iter().take_while(|it| is_full && it.bytes > 0) {
             newer -= segment.bytes;
             let time = job.replica.segment_time(segment.offsets.start).await?;
-            if !lag.takes(time, newer, self.host.wall_for_ages()) {
+            if !lag.takes(time, newer, self.host.wall()) {
                 break;
             }
             due = segment.offsets.end.min(standing.stable);

@@ -5,9 +5,12 @@ use std::time::Duration;
 
 use coordinator::cluster::Topic;
 use coordinator::image::Image;
-use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence};
+use engine::batch::{BatchBuilder, Codec, NewRecord, Producer, Sequence};
+use engine::env::Env;
 use engine::env::sim::End;
 use engine::ids::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId};
+use engine::time::Timestamp;
+use net::broker::partitions::retries::RetryMutant;
 use net::hosted::groups::OFFSETS_TOPIC;
 use net::wire::alter_configs::{
     Change, ChangedEntry, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, SET,
@@ -22,7 +25,7 @@ use net::wire::offset_commit::{
     OffsetCommitResponse,
 };
 use net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic, OffsetFetchResponse};
-use net::wire::{ErrorCode, describe_topic_partitions};
+use net::wire::{ErrorCode, describe_topic_partitions, list_offsets};
 
 use super::Setup;
 use super::line::{Client, Line, Stop};
@@ -235,6 +238,144 @@ fn a_wrong_clock_forgets_no_committed_offsets() {
         world.sim.sleep(Duration::from_secs(11 * 60)).await;
         assert_eq!(committed(&world.line_to(id).await).await, 5);
     });
+}
+
+impl World {
+    /// Starts three brokers, and creates a topic of one partition on them.
+    async fn begin_with_topic(&self, name: &str) {
+        (1..=3).for_each(|id| self.begin_broker(id));
+        self.until("three brokers", |image| (1..=3).all(|id| is_up(image, id))).await;
+        assert_eq!(create(&self.line_to(1).await, name, 3).await, ErrorCode::None);
+    }
+
+    /// A line to the leader of a topic's first partition, once that serves.
+    async fn line_to_leader(&self, name: &str) -> Line {
+        loop {
+            self.sim.sleep(Duration::from_millis(200)).await;
+            let image = self.image();
+            let Some(leader) = image.topic(name).and_then(|it| it.partitions[0].leader) else {
+                continue;
+            };
+            let line = self.line_to(leader.0).await;
+            if line.offset_at(name, list_offsets::LATEST).await.is_ok() {
+                return line;
+            }
+        }
+    }
+
+    /// Kills all brokers, and starts them again.
+    async fn restart_brokers(&self) {
+        let brokers = self.machines.iter().filter(|machine| machine.role == Role::Broker);
+        brokers.for_each(|machine| machine.end(End::Kill));
+        self.sim.sleep(Duration::from_secs(1)).await;
+        (1..=3).for_each(|id| self.begin_broker(id));
+        self.sim.sleep(Duration::from_secs(10)).await;
+    }
+}
+
+/// A batch of one record, with the first sequence of the producer 7 if it `is_idempotent`.
+fn batch_of(value: &str, timestamp: Timestamp, codec: Codec, is_idempotent: bool) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(1_000).codec(codec);
+    if is_idempotent {
+        let base_sequence = Some(Sequence::ZERO);
+        builder = builder.producer(Producer {
+            id: ProducerId(7),
+            epoch: ProducerEpoch(0),
+            base_sequence,
+        });
+    }
+    let record = NewRecord { timestamp, value: Some(value.as_bytes()), ..NewRecord::default() };
+    builder.push(&record).expect("it has room");
+    builder.build().expect("codecs do not fail")
+}
+
+#[test]
+fn a_jump_of_all_clocks_expires_nothing_and_retention_goes_on() {
+    const YEAR_MS: i64 = 365 * 86_400_000;
+    let world = world();
+    let skew = |millis| world.machines.iter().for_each(|it| it.node.set_wall_skew(millis));
+    let clock = world.sim.node().env();
+    let write = async |ahead_ms| {
+        let batch = batch_of("v", Timestamp(clock.wall().0 + ahead_ms), Codec::None, false);
+        good(world.line_to_leader("t").await.write("t", &batch).await)
+    };
+    let start =
+        async || good(world.line_to_leader("t").await.offset_at("t", list_offsets::EARLIEST).await);
+    let to_coordinator = async || loop {
+        match coordinator(&world.line_to(1).await).await {
+            Some(id) => break world.line_to(id).await,
+            None => world.sim.sleep(Duration::from_millis(50)).await,
+        }
+    };
+    world.sim.run_until(async {
+        world.begin_with_topic("t").await;
+        while commit(&to_coordinator().await).await != ErrorCode::None {
+            world.sim.sleep(Duration::from_millis(50)).await;
+        }
+        assert_eq!(write(0).await, 0);
+        skew(YEAR_MS);
+        // Offsets are kept for 7 days, and looked through every 10 minutes.
+        world.sim.sleep(Duration::from_secs(11 * 60)).await;
+        assert_eq!((start().await, committed(&to_coordinator().await).await), (0, 5));
+        world.restart_brokers().await;
+        assert_eq!(start().await, 0, "after a start with the wrong clock");
+
+        let (name, value) = ("retention.ms", Some("10000"));
+        let configs = vec![ChangedEntry { name, config_operation: SET, value }].into();
+        let resources = vec![Change { resource_type: 2, resource_name: "t", configs }].into();
+        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        good(world.line_to(1).await.call(&request, 1).await);
+        for (corrects, what) in [(false, "while the clocks are wrong"), (true, "by a wrong clock")]
+        {
+            let offset = write(YEAR_MS).await;
+            skew(if corrects { 0 } else { YEAR_MS });
+            world.sim.sleep(Duration::from_secs(5)).await;
+            assert!(start().await <= offset, "a young record that was stamped {what} is gone");
+            world.sim.sleep(Duration::from_secs(40)).await;
+            assert!(start().await > offset, "an old record that was stamped {what} stays");
+        }
+    });
+}
+
+#[test]
+fn only_a_batch_with_the_same_records_is_a_retry() {
+    let answers = |mutant: Option<RetryMutant>| {
+        let (world, name) = (world(), TOPICS[0].name);
+        let place = Place { topic: 0, partition: 0 };
+        let send = async |value, at_ms, codec| {
+            let line = world.line_to_leader(name).await;
+            let batch =
+                batch_of(value, Timestamp(world.sim.node().env().wall().0 - at_ms), codec, true);
+            good(producer::send(&line, place, &batch, -1).await);
+            good(producer::receive(&line, place).await)
+        };
+        let story = async {
+            world.begin_with_topic(name).await;
+            assert_eq!(send("mine", 0, Codec::None).await, (ErrorCode::None, 0));
+            let mut answers = Vec::new();
+            for round in 0..3 {
+                if round == 1 {
+                    let leader = world.image().topic(name).and_then(|it| it.partitions[0].leader);
+                    let leader = leader.expect("it has answered").0;
+                    let machine = world.machines.iter().find(|machine| machine.id == leader);
+                    machine.expect("it is one").end(End::Kill);
+                    world.until("its fencing", |image| !is_up(image, leader)).await;
+                } else if round == 2 {
+                    world.restart_brokers().await;
+                }
+                for codec in [Codec::None, Codec::Zstd] {
+                    assert_eq!(send("mine", 5, codec).await, (ErrorCode::None, 0), "{round}");
+                    answers.push(send("your", 0, codec).await.0);
+                }
+            }
+            answers
+        };
+        engine::mutants::with(mutant, || world.sim.run_until(story))
+    };
+    assert_eq!(answers(None), [ErrorCode::OutOfOrderSequenceNumber; 6]);
+    if cfg!(debug_assertions) {
+        assert_eq!(answers(Some(RetryMutant::TrustsSequences)), [ErrorCode::None; 6]);
+    }
 }
 
 /// Writes about 1 KB of metadata. The broker answers when it has seen them itself, which may

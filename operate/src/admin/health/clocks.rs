@@ -33,7 +33,39 @@ pub(super) fn findings(all: &Each<i32, Healing>) -> Vec<Finding> {
         let finding = Finding::new(Severity::Warning, "wrong-clock", "wrong-clock", text);
         Finding { broker: Some(id).filter(|_| role == "Broker"), ..finding }
     };
-    clocks.into_iter().map(of).collect()
+    clocks.into_iter().map(of).chain(jumps(all)).collect()
+}
+
+/// The brokers that hold expiry back after a jump of their clock, if most do. A single one that returns to a running
+/// cluster after a long stop does so too, and needs nobody's help.
+fn jumps(all: &Each<i32, Healing>) -> Vec<Finding> {
+    let answers = Vec::from_iter(all.iter().filter_map(|(&id, it)| Some((id, it.as_ref().ok()?))));
+    let jumped = Vec::from_iter(answers.iter().filter(|(_, it)| it.clock_jump_ms > 0));
+    if 2 * jumped.len() <= answers.len() {
+        return Vec::new();
+    }
+    let of = |&(id, healing): &(i32, &Healing)| {
+        let jump = duration(Duration::from_millis(healing.clock_jump_ms));
+        let text = format!(
+            "Broker {id}: its clock has jumped ahead by {jump}, or it was stopped for so long. Nothing expires by \
+             that. Set the clock right, or confirm it by removing clock.state from its log directory."
+        );
+        let finding = Finding::new(Severity::Warning, "wrong-clock", "wrong-clock", text);
+        Finding { broker: Some(id), ..finding }
+    };
+    jumped.into_iter().map(of).collect()
+}
+
+#[test]
+fn a_jump_is_named_when_most_brokers_hold_expiry_back() {
+    let named = |jumps: &[u64]| {
+        let healing = |ms: &u64| Ok(Healing { clock_jump_ms: *ms, ..Healing::default() });
+        let found = findings(&(1..).zip(jumps.iter().map(healing)).collect());
+        Vec::from_iter(found.iter().filter_map(|it| it.broker))
+    };
+    assert_eq!(named(&[90_000]), [1]);
+    assert_eq!(named(&[0, 90_000, 90_000]), [2, 3]);
+    assert_eq!(named(&[0, 0, 90_000]), [0; 0]);
 }
 
 #[test]
