@@ -103,6 +103,52 @@ def trial_beside(server: Server) -> None:
         assert old.run("consume", "orders") == lines(0, 1500)
         ok("a clean-up leaves a cluster alone that runs")
 
+        origin = old.json("topic", "describe", "orders")["id"]
+        restored = lines(0, 1000) + lines(5000, 5800)
+        records = lambda: {key for key in server.keys("data/") if origin in key}
+        before = records()
+        old.run("topic", "trim", "orders", "--to-latest", "--yes")
+        until(lambda: records() < before, "the deletion of the objects that came after the restore")
+        old.run("topic", "delete", "orders", "--yes")
+        until(lambda: "unsealed" in old.run("cluster", "clean-bucket", "--dry-run"), "the end of the purge")
+        old.run("cluster", "clean-bucket", "--yes")
+        new[1].kill()
+        new[1].start()
+        assert new.run("consume", "orders") == restored
+        new.run("topic", "trim", "orders", "--to-offset", 1000, "--yes")
+        until(lambda: not [key for key in server.keys("check/") if "/claim." in key], "the end of the claim")
+        until(lambda: old.run("cluster", "clean-bucket", "--yes") and not records(), "the origin's end")
+        ok("an origin keeps the objects of a restored topic for as long as that reads them")
+
+
+def trial_clone(server: Server) -> None:
+    for is_hot in True, False:
+        with Cluster(1, server.settings | QUICK) as original:
+            original.run("topic", "create", "orders", "-p", 1, *TIERED)
+            original.run("produce", "orders", input=lines(0, 1000))
+            await_seal(original, server, 1_000_000)
+            with Cluster(1, server.settings | QUICK) as clone:
+                clone[1].stop()
+                shutil.rmtree(clone[1].dirs[0])
+                if not is_hot:
+                    original[1].stop()
+                # That file would give the copy away. On a cloned machine it does not.
+                shutil.copytree(original[1].dirs[0], clone[1].dirs[0], ignore=shutil.ignore_patterns("session.properties"))
+                if not is_hot:
+                    marks = set(server.keys("check/"))
+                    original[1].start()
+                    until(lambda marks=marks: set(server.keys("check/")) - marks, "the mark of the new run")
+                    original[1].stop()
+                clone[1].start()
+                clone.run("topic", "delete", "orders", "--yes")
+                until(lambda clone=clone: "bucket-read-only" in kinds(clone), "a finding of the clone")
+            if not is_hot:
+                original[1].start()
+            original.run("produce", "orders", input=lines(1000, 1100))
+            await_seal(original, server, 1_100_000)
+            assert original.run("consume", "orders") == lines(0, 1100) and not kinds(original)
+    ok("a clone deletes nothing: not beside its original, and not if that has run since")
+
 
 def trial_backup(server: Server) -> None:
     with Cluster(1, server.settings | QUICK) as cluster, tempfile.TemporaryDirectory() as home:
@@ -210,7 +256,7 @@ def trial_rights(server: Server) -> None:
 
 if __name__ == "__main__":
     everywhere = ["same_id", "backup"]
-    for trial in sys.argv[1:] or [*everywhere, "beside", "grown", "readers", "rights"]:
+    for trial in sys.argv[1:] or [*everywhere, "beside", "clone", "grown", "readers", "rights"]:
         for kind in [Minio, Seaweed][:1 + (trial in everywhere)]:
             with kind() as started:
                 globals()[f"trial_{trial}"](started)

@@ -35,6 +35,7 @@ mod metadata;
 mod reads;
 mod reconcile;
 mod retention;
+mod rivals;
 mod supervise;
 mod sweep;
 mod transfer;

@@ -18,6 +18,7 @@ use engine::mutants::is_active;
 use engine::time::Timestamp;
 
 use crate::bucket::{Cause, Fault};
+use crate::claims::{self, Claim};
 use crate::divergence::{self, is_ahead};
 use crate::keys::{Area, Writer};
 use crate::manifest::Manifest;
@@ -80,7 +81,7 @@ pub struct Cleanup<'a> {
     pub now: Clock<'a>,
     /// 64 random bits.
     pub random: &'a dyn Fn() -> u64,
-    /// The wall clock at its start.
+    /// The time by which signs of life expire, at its start.
     pub wall: Timestamp,
     /// This broker's task interval.
     pub task_interval: Duration,
@@ -114,7 +115,7 @@ impl KeySet {
 type Directories = BTreeMap<TopicId, (String, Vec<String>)>;
 
 /// A restored topic leads in a later generation of epochs than its origin.
-fn may_be_restored(topic: &Topic) -> bool {
+pub(crate) fn may_be_restored(topic: &Topic) -> bool {
     is_tiered(&topic.overrides)
         && topic.partitions.iter().any(|it| it.leader_epoch.generation() > 0)
 }
@@ -131,6 +132,13 @@ impl Cleanup<'_> {
                 for dir in &directories[&leftover.id].1 {
                     self.clean(dir, &needed, leftover).await?;
                 }
+            }
+            if self.confirmed.is_some() {
+                let is_gone =
+                    |id| all.iter().any(|it| it.id == id && it.is_chosen && it.needed == 0);
+                let has_ended = |it: &Claim| chosen.contains(&it.reader) || is_gone(it.origin);
+                let claims = claims::list(self.remote, self.now).await?;
+                claims::release(self.remote, &claims, has_ended, self.now).await?;
             }
         }
         for name in self.names {

@@ -41,6 +41,8 @@ pub trait Host {
     fn image(&self) -> Arc<Image>;
     /// Has the controller decide. After a success the image shows the change; after a failure it may do so later.
     fn alter(&self, change: TierChange) -> Wait<'_, Result<(), String>>;
+    /// Has the controller make the bucket read-only for the whole cluster.
+    fn make_read_only(&self) -> Wait<'_, Result<(), String>>;
     /// The broker's present settings.
     fn settings(&self) -> Settings;
     /// The broker's present defaults for the settings of topics.

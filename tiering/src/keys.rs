@@ -7,7 +7,9 @@
 //! | `seals/…/N/TAG.seal` | a partition's entry and its topic, for a [restore](crate::restore) |
 //! | `groups/CLUSTER/TOPIC_ID/TIME-TAG.offsets` | [saved offsets](crate::offsets) |
 //! | `restored/CLUSTER/TOPIC_ID/N/NAME` | a restore's copy of a manifest or of producers of that topic |
-//! | `check/CLUSTER/TIME-RANDOM.alive` | the topics of a cluster that runs, valid until that time |
+//! | `check/CLUSTER/TIME-RANDOM-BROKER-EPOCH-RUN.alive` | the topics of a cluster that runs, valid until that time |
+//! | `check/CLUSTER/TIME-RUN.copy` | the notice that this run of a broker belongs to a copy of the cluster |
+//! | `check/CLUSTER/claim.TOPIC_ID.TAG.TOPIC_ID` | the second topic's [claim](crate::claims) on the objects of the first |
 //!
 //! A *tag* is an offset of the metadata log: the version of the entry that an upload builds on, or the image that was
 //! sealed. It tells an object that can no longer be committed from one on its way.

@@ -24,10 +24,12 @@
 //! * [`archive`]: one shard's uploads, evictions, reads and deletions.
 //! * [`restore`] and [`offsets`]: seals and saved offsets, and the way back from them. `divergence`: a bucket that is
 //!   ahead of its cluster. `cleanup`: the objects of topics that no cluster has any more, by the marks of `presence`.
+//! * [`claims`]: the objects that a restored topic reads, and that its origin therefore keeps.
 
 pub mod archive;
 pub mod block;
 pub mod bucket;
+pub mod claims;
 #[doc(hidden)]
 pub mod cleanup;
 #[doc(hidden)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,7 +14,9 @@ use engine::time::Instant;
 
 use crate::Wait;
 use crate::bucket::{Answer, Bucket, Cause, Fault, Operation};
+use crate::claims::{Claim, Claimed};
 use crate::keys::Keys;
+use crate::presence;
 use crate::tasks::try_all;
 
 mod faults;
@@ -49,6 +51,10 @@ pub struct Remote {
     pub(crate) download_rate: Rate,
     faults: Mutex<Faults>,
     access: Mutex<Access>,
+    /// Whether the broker has made sure that its cluster is no copy of one that runs.
+    is_owner: AtomicBool,
+    /// The claims on its cluster's topics, and when their listing began.
+    claims: Mutex<Option<(Vec<Claim>, Instant)>>,
     /// By shard.
     figures: Mutex<BTreeMap<usize, BTreeMap<TopicId, Figures>>>,
 }
@@ -122,6 +128,8 @@ impl Remote {
             download_rate,
             faults,
             access: Mutex::new(Access::ReadWrite),
+            is_owner: AtomicBool::new(false),
+            claims: Mutex::default(),
             figures,
         }
     }
@@ -139,6 +147,41 @@ impl Remote {
     #[doc(hidden)]
     pub fn set_access(&self, access: Access) {
         *self.access.lock().unwrap_or_else(PoisonError::into_inner) = access;
+    }
+
+    /// Whether the objects of the cluster's topics may be deleted.
+    pub(crate) fn may_delete(&self) -> bool {
+        self.access() == Access::ReadWrite && self.is_owner.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_owner(&self, is_owner: bool) {
+        self.is_owner.store(is_owner, Ordering::Relaxed);
+    }
+
+    /// The keys in the directory of its cluster's marks. It notes the claims among them.
+    pub(crate) async fn list_marks(&self, now: Clock<'_>) -> Result<Vec<String>, Fault> {
+        let begun = now();
+        let keys = self.list_all(presence::dir(&self.keys), now).await?;
+        let mut known = self.claims.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.as_ref().is_none_or(|(_, at)| *at <= begun) {
+            *known = Some((keys.iter().filter_map(|key| Claim::parse(key)).collect(), begun));
+        }
+        Ok(keys)
+    }
+
+    /// The claimed objects of one of its cluster's topics, by a listing that is younger than `age_max`.
+    pub(crate) async fn claimed(
+        &self,
+        topic: TopicId,
+        age_max: Duration,
+        now: Clock<'_>,
+    ) -> Result<Claimed, Fault> {
+        let known = || self.claims.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_stale = known().as_ref().is_none_or(|(_, at)| now().since(*at) >= age_max);
+        if is_stale {
+            self.list_marks(now).await?;
+        }
+        Ok(known().as_ref().map(|(claims, _)| Claimed::of(topic, claims)).unwrap_or_default())
     }
 
     fn check_access(&self) -> Result<(), Fault> {

@@ -11,7 +11,7 @@ use tiering::bucket::{Cause, Fault};
 use tiering::cleanup::{Cleanup, Leftover};
 use tiering::divergence::is_ahead;
 use tiering::remote::Access;
-use tiering::{Wait, offsets, restore};
+use tiering::{Wait, claims, offsets, restore};
 
 use super::context::RequestContext;
 use crate::broker::decide::ask_controller;
@@ -156,7 +156,7 @@ pub(super) async fn clean<E: NetEnv>(
         alter: &alter,
         now: &|| shard.env().now(),
         random: &|| shard.env().random(),
-        wall: shard.env().wall(),
+        wall: shard.env().wall_for_ages(),
         task_interval: shard.partitions().archive().settings().task_interval,
         cluster: request.cluster.as_deref(),
         names: &names,
@@ -306,13 +306,18 @@ async fn try_restore<E: NetEnv>(
         }
         alter(shard, change).await?;
         let created = shard.image().topic(&seal.name).map(|it| it.id);
-        if let Some(id) = created.filter(|_| remote.access() != Access::ReadWrite) {
-            let sealed =
-                restore::seal_read_only(remote, (id, &seal), &tiers, shard.env().wall(), &now)
-                    .await;
-            sealed.map_err(|fault| {
+        if let Some(id) = created {
+            let shown = async {
+                claims::stake(remote, (&keys, request.topic_id), id, &tiers, &now).await?;
+                if remote.access() == Access::ReadWrite {
+                    return Ok(());
+                }
+                restore::seal_read_only(remote, (id, &seal), &tiers, shard.env().wall(), &now).await
+            };
+            shown.await.map_err(|fault| {
                 let why = format!(
-                    "The topic is created, but the bucket does not show that it is in use: {fault}"
+                    "The topic is created, but the bucket does not show that it is in use: {fault}. \
+                     Delete the topic, and restore it again."
                 );
                 (ErrorCode::KafkaStorageError, Some(why))
             })?;

@@ -81,6 +81,9 @@ impl Archive {
         {
             return Ok(());
         }
+        if !self.remote.may_delete() {
+            return Err("the newest seal may be that of a cluster which still runs".into());
+        }
         let own = self.entry(job, leading).await?;
         // It also proves that the seal is not that of a successor.
         self.record(job, leading.epoch, Some(&own), merge(&own, &newest)).await?;

@@ -2,13 +2,14 @@
 //!
 //! An object goes only by an entry that is sealed, so a restore never needs it. It must also have been written for an
 //! earlier version, so it can never be committed. Only keys in the partition's own directories go: a restored topic
-//! deletes nothing of its origin.
+//! deletes nothing of its origin, and the origin keeps what that topic has [claimed](crate::claims).
 //!
 //! A listing is billed like a put. So a leader remembers its own keys, and lists only after a failure, and ever more
 //! rarely for the late puts of its predecessors.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator::cluster::tiers::{Tier, TierMutant, is_tiered};
 use engine::crc::crc32c;
@@ -19,8 +20,9 @@ use engine::time::Instant;
 use super::lead::Leading;
 use super::{Archive, Job};
 use crate::bucket::Fault;
+use crate::claims::Claimed;
 use crate::keys::{self, Area};
-use crate::remote::{Access, Listing};
+use crate::remote::Listing;
 use crate::restore::Seal;
 
 /// The task intervals from each listing of a leadership to the next. The last number stays.
@@ -106,7 +108,8 @@ impl Archive {
     /// Sweeps by the seal that was the newest a task interval ago.
     pub(super) async fn sweep(&self, job: &Job, leading: &mut Leading) -> Result<(), Fault> {
         let (state, interval) = (&mut leading.sweeping, self.host.settings().task_interval);
-        if let Some((sealed, _)) = state.next.clone().filter(|(_, at)| *at <= self.host.now()) {
+        let is_due = |at: Instant| at <= self.host.now() && self.remote.may_delete();
+        if let Some((sealed, _)) = state.next.clone().filter(|(_, at)| is_due(*at)) {
             let (id, tier) = (job.id, sealed.tier.as_deref());
             let known = state.known.take().filter(|_| self.host.now() < state.listings.1);
             let has_listed = known.is_none();
@@ -242,21 +245,32 @@ impl Archive {
                 self.host.turn().await;
             }
         }
+        if needless.iter().any(|key| Claimed::is_possible(key)) {
+            // A restore that has read an earlier seal has had the rest of a task interval for its claim.
+            let age_max = self.host.settings().task_interval / 2;
+            let claimed = self.remote.claimed(id.topic, age_max, &self.clock()).await?;
+            left.extend(needless.extract_if(.., |key| claimed.has(key)));
+        }
         self.remote.delete_all(&old_seals, &self.clock()).await?;
         self.remote.delete_all(&needless, &self.clock()).await?;
         needless.iter().for_each(|key| self.forget_manifest(key));
         Ok(left)
     }
 
-    /// Deletes the objects of a directory whose tag is below an offset.
-    pub(super) async fn delete_below(&self, dir: String, below: Offset) -> Result<(), Fault> {
+    /// Deletes the objects of a directory whose tag is below an offset, unless they are `claimed`.
+    pub(super) async fn delete_below(
+        &self,
+        dir: String,
+        below: Offset,
+        claimed: Claimed,
+    ) -> Result<(), Fault> {
         let mut listing = Listing::new(dir, String::new());
         loop {
             let mut keys = self.remote.list(&mut listing, &self.clock()).await?;
             if keys.is_empty() {
                 return Ok(());
             }
-            keys.retain(|key| keys::tag(key).is_some_and(|tag| tag < below));
+            keys.retain(|key| keys::tag(key).is_some_and(|tag| tag < below) && !claimed.has(key));
             self.remote.delete_all(&keys, &self.clock()).await?;
         }
     }
@@ -265,7 +279,7 @@ impl Archive {
     pub(super) async fn sweep_if_ended(&self, id: TopicPartition, state: &mut Sweeping) {
         let (image, sealing) = (self.host.image(), state.sealing.take());
         let has_ended = image.topic_by_id(id.topic).is_none_or(|it| !is_tiered(&it.overrides));
-        if !has_ended || self.remote.access() != Access::ReadWrite {
+        if !has_ended || !self.remote.may_delete() {
             return;
         }
         let is_purging = image.cluster().tiers().purges().any(|it| it.0 == id.topic);
@@ -277,8 +291,10 @@ impl Archive {
             if !is_purging && seals.iter().any(|key| Some(key) != sealing.as_ref()) {
                 return Ok(());
             }
-            for area in [Area::Seals, Area::Meta, Area::Records] {
-                self.delete_below(dir(area), below).await?;
+            self.delete_below(dir(Area::Seals), below, Claimed::default()).await?;
+            let claimed = self.remote.claimed(id.topic, Duration::ZERO, &self.clock()).await?;
+            for area in [Area::Meta, Area::Records] {
+                self.delete_below(dir(area), below, claimed).await?;
             }
             Ok::<_, Fault>(())
         };

@@ -4,8 +4,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use coordinator::cluster::Overrides;
-use coordinator::controller::{Reply, Request, TierChange};
+use coordinator::cluster::tiers::READ_ONLY;
+use coordinator::cluster::{Overrides, broker_settings};
+use coordinator::controller::{Change, ConfigChange, Edit, Reply, Request, TierChange};
 use coordinator::image::Image;
 use engine::env::Queue;
 use engine::log::Aside;
@@ -91,6 +92,18 @@ impl<E: NetEnv> Host for ShardHost<E> {
 
     fn alter(&self, change: TierChange) -> Wait<'_, Result<(), String>> {
         Box::pin(alter(&self.cx, change))
+    }
+
+    fn make_read_only(&self) -> Wait<'_, Result<(), String>> {
+        let change = Change::Edit(vec![(READ_ONLY.into(), Edit::Set(Some("true".into())))]);
+        let groups = vec![ConfigChange { name: broker_settings(None), change }];
+        let request = Request::AlterGroupConfigs { groups, validate_only: false, by: None };
+        Box::pin(async move {
+            let Some(Reply::AlteredConfigs(all)) = self.cx.control(request).await else {
+                return Err("the controller did not decide".into());
+            };
+            all.into_iter().try_for_each(|(_, done)| done.map_err(|refusal| refusal.message))
+        })
     }
 
     fn settings(&self) -> Settings {

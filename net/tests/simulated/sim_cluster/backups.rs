@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
+use coordinator::cluster::tiers::READ_ONLY;
 use engine::batch::batches;
 use engine::env::sim::End;
 use engine::ids::TopicId;
+use net::wire::alter_configs::{
+    Change, ChangedEntry, DELETE, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
 use net::wire::restore::{
     CleanBucketRequest, CleanBucketResponse, ListStoredTopicsRequest, ListStoredTopicsResponse,
     RestoreTopicRequest, RestoreTopicResponse,
@@ -67,6 +71,19 @@ async fn replace(heir: &ClusterClient, id: TopicId) -> Come {
         ErrorCode::TopicAlreadyExists => Ok(()),
         error => check("RestoreTopic", error),
     }
+}
+
+/// Lets the cluster write to its bucket again.
+async fn unset_read_only(heir: &ClusterClient) -> Come {
+    let configs = vec![ChangedEntry { name: READ_ONLY, config_operation: DELETE, value: None }];
+    let all_brokers = Change { resource_type: 4, resource_name: "", configs: configs.into() };
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![all_brokers].into(),
+        validate_only: false,
+    };
+    let answer = heir.any().await?.call(&request, 1).await?;
+    let response = answer.read::<IncrementalAlterConfigsResponse<'_>>()?;
+    check("AlterConfigs", response.responses.first().expect("it was asked").error_code)
 }
 
 async fn offset(heir: &ClusterClient, at: i64) -> Kept<i64> {
@@ -177,6 +194,10 @@ impl Tiers {
         self.set(world, State::Well);
         write(heir, KEPT, self.random.below(2) * self.random.between(1, 30)).await?;
         let own = read(heir).await?;
+        // Its disk does not tell that it is an older one. The mark of the later run does.
+        let is_read_only = async || Ok(causes(heir, KEPT).await?.contains(&"read-only".into()));
+        until(world, Invariant::LastCopyStays, "a read-only bucket", is_read_only).await?;
+        heir.insist(async || unset_read_only(heir).await).await?;
         let is_ahead = async || Ok(causes(heir, KEPT).await?.contains(&"ahead".into()));
         until(world, Invariant::Restorable, "the finding of a bucket that is ahead", is_ahead)
             .await?;

@@ -422,6 +422,18 @@ impl Tiers {
         if self.random.chance(1, 2) {
             Box::pin(self.put_backup_back(world, &heir)).await?;
         }
+        // While it has this topic, the origin would keep the objects of its own.
+        let topic_names = (&[AGED]).into();
+        let request = DeleteTopicsRequest { topic_names, timeout_ms: 1_000, ..Default::default() };
+        heir.insist(async || heir.any().await?.call(&request, 5).await).await?;
+        let claim = format!("/claim.{}.", first_of(world, AGED).topic);
+        eventually(world, || {
+            match self.store.objects.borrow().keys().find(|it| it.contains(&claim)) {
+                Some(key) => broken(Invariant::DeletedStaysDeleted, format!("{key} is left")),
+                None => Ok(()),
+            }
+        })
+        .await?;
         self.heir.end(End::Kill);
         eventually(world, || self.store.check_at_rest(&world.image())).await
     }
