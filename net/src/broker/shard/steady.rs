@@ -128,7 +128,8 @@ pub(crate) async fn begin<E: NetEnv>(shard: &Shard<E>) {
         let found = load(shard.env(), dir).await.ok().flatten();
         stored = stored.into_iter().chain(found).max_by_key(|it: &State| it.steady);
     }
-    publish(shard, shard.env().now(), at_start(shard.env(), stored)).await;
+    let stored = stored.unwrap_or(State::believing(shard.env().wall()));
+    publish(shard, shard.env().now(), stored.resume(shard.env().wall())).await;
     let shard = shard.clone();
     shard.env().clone().spawn(Queue::Background, async move {
         let stopping = async { _ = shard.phase.stopping.reach(1).await };
@@ -138,10 +139,6 @@ pub(crate) async fn begin<E: NetEnv>(shard: &Shard<E>) {
 
 fn dirs<E: NetEnv>(shard: &Shard<E>) -> impl Iterator<Item = &Path> {
     shard.stores.dirs.all.iter().filter(|dir| !dir.has_failed()).map(|dir| &*dir.path)
-}
-
-fn at_start(env: &impl Env, stored: Option<State>) -> State {
-    stored.map_or(State::believing(env.wall()), |it| it.resume(env.wall()))
 }
 
 async fn publish<E: NetEnv>(shard: &Shard<E>, at: Instant, state: State) {
@@ -155,12 +152,12 @@ async fn publish<E: NetEnv>(shard: &Shard<E>, at: Instant, state: State) {
     }
 }
 
-async fn keep<E: NetEnv>(shard: &Shard<E>, stored: Option<State>) {
+async fn keep<E: NetEnv>(shard: &Shard<E>, stored: State) {
     let env = shard.env();
     while !shard.knows_time() {
         env.sleep_until(env.now().after(UNSURE_PAUSE)).await;
     }
-    let (mut at, mut state) = (env.now(), at_start(env, stored));
+    let (mut at, mut state) = (env.now(), stored.resume(env.wall()));
     let (mut saved_in, mut save_at, mut was_held) = (Vec::new(), at, false);
     loop {
         publish(shard, at, state).await;
