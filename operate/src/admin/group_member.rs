@@ -15,7 +15,7 @@ const REBALANCE_MS: i32 = 300_000;
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
 
-/// The member. Its owner commits before each heartbeat, so it can give any partition up at once.
+/// The member. A partition that has left its assignment goes to another member with the next heartbeat, so commit before that.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct GroupMember {

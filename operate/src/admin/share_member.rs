@@ -19,6 +19,9 @@ use super::{Admin, Error, Record, Result, To, TopicPartition, check, check_leade
 const GAP: i8 = 0;
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
+const RENEW: i8 = 4;
+/// The shortest lock that brokers allow by default.
+const LOCK_MIN: Duration = Duration::from_secs(15);
 /// Most stored bytes of one fetch.
 const FETCH_BYTES_MAX: i32 = 4 << 20;
 
@@ -35,6 +38,7 @@ pub struct ShareMember {
     sessions: BTreeMap<To, (i32, BTreeSet<i32>)>,
     /// Counts the fetches, which go to the leaders in turn.
     fetches: usize,
+    lock_duration: Duration,
 }
 
 /// Records of one partition that the member holds.
@@ -48,6 +52,7 @@ pub struct Delivery {
     ranges: Vec<(i64, i64)>,
     /// Acquired offsets below this one have no record unless it is in `records`.
     decoded_end: i64,
+    is_repeated: bool,
 }
 
 impl Delivery {
@@ -67,20 +72,42 @@ impl Delivery {
         fetched
             .records
             .retain(|it| ranges.iter().any(|(first, last)| (*first..=*last).contains(&it.offset)));
-        Ok(Delivery { id, records: fetched.records, leader, ranges, decoded_end: fetched.next })
+        let is_repeated = partition.acquired_records.iter().any(|it| it.delivery_count > 1);
+        let (records, decoded_end) = (fetched.records, fetched.next);
+        Ok(Delivery { id, records, leader, ranges, decoded_end, is_repeated })
     }
 
-    /// Accepts its first `count` records and releases the others.
-    fn answers(&self, count: usize) -> RequestPartition<'static> {
-        let kind = |offset| match self.records.binary_search_by_key(&offset, |it| it.offset) {
+    /// Whether one of its records has been delivered before.
+    pub(crate) fn is_repeated(&self) -> bool {
+        self.is_repeated
+    }
+
+    /// Takes its first `count` records out, as a delivery of their own. It must have more than those.
+    pub(crate) fn split_front(&mut self, count: usize) -> Delivery {
+        let cut = self.records[count].offset;
+        let front = self.ranges.iter().filter(|(first, _)| *first < cut);
+        let ranges = front.map(|&(first, last)| (first, last.min(cut - 1))).collect();
+        self.ranges.retain(|(_, last)| *last >= cut);
+        self.ranges.iter_mut().for_each(|(first, _)| *first = cut.max(*first));
+        let records = self.records.drain(..count).collect();
+        Delivery { id: self.id.clone(), records, ranges, ..*self }
+    }
+
+    /// The answer for an offset that accepts the first `count` records and releases the others.
+    fn answer(&self, offset: i64, count: usize) -> i8 {
+        match self.records.binary_search_by_key(&offset, |it| it.offset) {
             Ok(at) if at < count => ACCEPT,
             Err(_) if offset < self.decoded_end => GAP,
             _ => RELEASE,
-        };
+        }
+    }
+
+    /// The answers for all its offsets.
+    fn answers(&self, kind: impl Fn(i64) -> i8) -> RequestPartition<'static> {
         let batches = self.ranges.iter().map(|&(first_offset, last_offset)| AcknowledgementBatch {
             first_offset,
             last_offset,
-            acknowledge_types: (first_offset..=last_offset).map(kind).collect(),
+            acknowledge_types: (first_offset..=last_offset).map(&kind).collect(),
         });
         RequestPartition {
             partition_index: self.id.partition,
@@ -104,6 +131,7 @@ impl ShareMember {
             assignment: Vec::new(),
             sessions: BTreeMap::new(),
             fetches: 0,
+            lock_duration: LOCK_MIN,
         };
         admin.retry(|admin| member.heartbeat(admin)).map_err(|it| it.of(group))?;
         Ok(member)
@@ -140,6 +168,19 @@ impl ShareMember {
             }
             Ok(())
         })
+    }
+
+    /// Sends a heartbeat if one is due. A fetch does that too.
+    pub(crate) fn heartbeat_if_due(&mut self, admin: &mut Admin) -> Result<()> {
+        if Instant::now() < self.heartbeat_due {
+            return Ok(());
+        }
+        admin.retry(|admin| self.heartbeat(admin))
+    }
+
+    /// How long it may hold a record without a renewal.
+    pub(crate) fn lock_duration(&self) -> Duration {
+        self.lock_duration
     }
 
     /// How many leaders it has fetched from. So many fetches in a row have asked each of them.
@@ -218,6 +259,9 @@ impl ShareMember {
         };
         let deliveries = admin.call_once(leader, &request, |response| {
             check(response.error_code, response.error_message.as_deref())?;
+            if let Ok(millis @ 1..) = u64::try_from(response.acquisition_lock_timeout_ms) {
+                self.lock_duration = Duration::from_millis(millis);
+            }
             let (mut deliveries, mut failure, mut room) = (Vec::new(), Ok(()), DECODED_BYTES_MAX);
             for topic in &response.responses {
                 for it in &topic.partitions {
@@ -242,14 +286,30 @@ impl ShareMember {
         delivery: &Delivery,
         count: usize,
     ) -> Result<()> {
+        let answers = delivery.answers(|offset| delivery.answer(offset, count));
+        self.send_answers(admin, delivery, answers, false)
+    }
+
+    /// Keeps the records of a delivery for another lock duration (KIP-1222).
+    pub(crate) fn renew(&mut self, admin: &mut Admin, delivery: &Delivery) -> Result<()> {
+        self.send_answers(admin, delivery, delivery.answers(|_| RENEW), true)
+    }
+
+    fn send_answers(
+        &mut self,
+        admin: &mut Admin,
+        delivery: &Delivery,
+        answers: RequestPartition<'static>,
+        is_renew_ack: bool,
+    ) -> Result<()> {
         let (epoch, _) =
             self.sessions.get_mut(&delivery.leader).ok_or(ErrorCode::ShareSessionNotFound)?;
-        let partitions = vec![delivery.answers(count)].into();
+        let partitions = vec![answers].into();
         let request = ShareAcknowledgeRequest {
             group_id: Some(&self.group),
             member_id: Some(&self.id),
             share_session_epoch: std::mem::replace(epoch, epoch.checked_add(1).unwrap_or(1)),
-            is_renew_ack: false,
+            is_renew_ack,
             topics: vec![RequestTopic { topic_id: self.topic_id, partitions }].into(),
         };
         admin.call_once(delivery.leader, &request, |response| {

@@ -3,35 +3,34 @@
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 use std::os::fd::AsFd as _;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use net::process::stop::StopSignals;
 use net::wire::ErrorCode;
-use nix::poll::{PollFd, PollFlags, poll};
 
 use super::decoding::{SchemaFlags, Schemas};
 use super::output::{self, Format};
 use super::{Connection, Outcome, records, topic};
-use crate::admin::{
-    Admin, Error, FetchOptions, GroupMember, OffsetSpec, Record, ShareMember, TopicPartition, only,
-};
+use crate::admin::{Admin, Error, FetchOptions, OffsetSpec, Record, TopicPartition, only};
 use crate::units;
+
+mod group;
+mod membership;
+mod share;
+mod sink;
+
+use sink::Sink;
 
 /// How long a leader waits for records after a round without any.
 const IDLE_WAIT: Duration = Duration::from_millis(100);
 
-/// Most records that a member of a share group holds at a time.
-const SHARE_RECORDS_MAX: usize = 500;
-/// Without `--follow`, such a member stops when its leaders have had nothing for this long.
-const SHARE_IDLE_MAX: Duration = Duration::from_secs(1);
-
-/// The time between two commits of a member of a consumer group.
-const COMMIT_EVERY: Duration = Duration::from_millis(500);
-
 type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// The offset at which a partition goes on behind a printed record.
+struct Position {
+    partition: i32,
+    next: i64,
+}
 
 /// How far a reader has come.
 #[derive(Default)]
@@ -41,11 +40,18 @@ struct Cursor {
     ends: Offsets,
     /// The records that it may still print.
     left: usize,
+    /// How long its next fetch may wait for records.
+    wait: Duration,
     /// Since when its fetches fail.
     failing: Option<Instant>,
 }
 
 impl Cursor {
+    /// A cursor without partitions, for up to `count` records.
+    fn new(count: Option<usize>) -> Cursor {
+        Cursor { left: count.unwrap_or(usize::MAX), ..Cursor::default() }
+    }
+
     /// The partitions that have more, with their next offsets.
     fn open(&self) -> Offsets {
         self.next
@@ -84,10 +90,10 @@ pub(super) struct Line {
     /// Begin at the committed offsets of this group, and leave them as they are
     #[arg(long, group = "start", value_name = "GROUP")]
     at_group: Option<String>,
-    /// Join this consumer group, and commit what is printed; --offset and --since count where it has no offset
+    /// Join this consumer group, and commit what the output's reader has taken; --offset and --since count where it has no offset
     #[arg(short, long, value_name = "GROUP", conflicts_with_all = ["partition", "at_group", "share_group"])]
     group: Option<String>,
-    /// Join this share group, and accept each record once it is printed
+    /// Join this share group, and accept each record once the output's reader has taken it
     #[arg(long, group = "start", value_name = "GROUP", conflicts_with_all = ["partition", "read_uncommitted"])]
     share_group: Option<String>,
     /// Stop after this many records
@@ -108,6 +114,8 @@ pub(super) struct Line {
     connection: Connection,
     #[arg(skip)]
     schemas: Option<Box<Schemas>>,
+    #[arg(skip = io::stdout().is_terminal())]
+    is_on_terminal: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -134,84 +142,28 @@ impl Line {
 
     fn consume(&self) -> Outcome {
         let admin = &mut self.connection.admin()?;
-        if let Some(group) = &self.share_group {
-            let topic = topic::find(admin, &self.topic)?;
-            let mut member = ShareMember::join(admin, group, &topic.name)?;
-            let outcome = self.share(admin, &mut member);
-            member.leave(admin);
-            return outcome;
-        }
         let ids = topic::select(&topic::find(admin, &self.topic)?, &self.partition)?;
-        let cursor = &mut Cursor { left: self.count.unwrap_or(usize::MAX), ..Cursor::default() };
-        if let Some(group) = &self.group {
-            let mut member = GroupMember::new(group, &self.topic);
-            let outcome = self.in_group(admin, (group, &mut member), cursor);
-            member.leave(admin);
-            return outcome;
+        if self.count == Some(0) {
+            return Ok(());
+        } else if let Some(group) = &self.share_group {
+            return share::consume(self, admin, group);
+        } else if let Some(group) = &self.group {
+            return group::consume(self, admin, group);
         }
+        let cursor = &mut Cursor::new(self.count);
         (cursor.next, cursor.ends) =
             output::progress("Asking for offsets", |_| self.range(admin, &ids))?;
         // A bar would mix with records that reach the terminal, also through a pipe.
         let out = std::fs::File::from(io::stdout().as_fd().try_clone_to_owned()?);
         if self.follow || !out.metadata()?.is_file() {
-            return self.copy(admin, cursor, None, &ProgressBar::hidden());
+            return self.copy(admin, cursor, &ProgressBar::hidden());
         }
         output::progress("Consuming", |bar| {
             let offsets =
                 cursor.open().into_iter().map(|(id, from)| (cursor.ends[&id] - from) as u64);
             bar.set_length(offsets.sum::<u64>().min(cursor.left as u64));
-            self.copy(admin, cursor, None, bar)
+            self.copy(admin, cursor, bar)
         })
-    }
-
-    /// Prints the partitions that a member of a consumer group gets. A signal lets it commit and leave first.
-    fn in_group(
-        &self,
-        admin: &mut Admin,
-        (group, member): (&str, &mut GroupMember),
-        cursor: &mut Cursor,
-    ) -> Outcome {
-        let (signals, is_stopped) = (StopSignals::block()?, Arc::new(AtomicBool::new(false)));
-        let stop = is_stopped.clone();
-        std::thread::spawn(move || stop.store(signals.wait().is_ok(), Ordering::Relaxed));
-        while cursor.left > 0 && !is_stopped.load(Ordering::Relaxed) && !is_output_closed()? {
-            member.heartbeat(admin)?;
-            let mut assigned = member.assignment();
-            cursor.next.retain(|id, _| assigned.contains(id));
-            assigned.retain(|id| !cursor.next.contains_key(id));
-            if !assigned.is_empty() {
-                let (next, ends) = self.range(admin, &assigned)?;
-                cursor.next.extend(next);
-                cursor.ends.extend(ends);
-            } else if cursor.open().is_empty() {
-                // During a rebalance it may get more.
-                if !self.follow && member.is_joined() && admin.group(group)?.state == "Stable" {
-                    break;
-                }
-                std::thread::sleep(IDLE_WAIT);
-                continue;
-            }
-            let before = cursor.next.clone();
-            let outcome = self.copy(
-                admin,
-                cursor,
-                Some(Instant::now() + COMMIT_EVERY),
-                &ProgressBar::hidden(),
-            );
-            // The start of a new partition is committed too: the next run must not begin at a later end.
-            let moved = cursor
-                .next
-                .iter()
-                .filter(|(id, next)| before[id] != **next || assigned.contains(id));
-            let moved = Vec::from_iter(moved.map(|(id, next)| (id.clone(), *next)));
-            if !moved.is_empty() && !member.commit(admin, &moved)? {
-                output::note(format!(
-                    "{group} has gone on without this member: the last records may be delivered again."
-                ));
-            }
-            outcome?;
-        }
-        Ok(())
     }
 
     fn range(&self, admin: &mut Admin, ids: &[TopicPartition]) -> Outcome<(Offsets, Offsets)> {
@@ -255,124 +207,101 @@ impl Line {
         Ok((from, ends))
     }
 
-    /// Prints records up to the cursor's ends, or `until` a time.
-    fn copy(
-        &self,
-        admin: &mut Admin,
-        cursor: &mut Cursor,
-        until: Option<Instant>,
-        bar: &ProgressBar,
-    ) -> Outcome {
-        let mut options = FetchOptions {
-            bytes_max: 4 << 20,
-            records_max: cursor.left,
-            wait: Duration::ZERO,
-            read_committed: !self.read_uncommitted,
-        };
-        loop {
-            let (from, is_late) = (cursor.open(), until.is_some_and(|it| Instant::now() >= it));
-            if from.is_empty() || cursor.left == 0 || is_late || is_output_closed()? {
-                return Ok(());
-            }
-            options.records_max = cursor.left;
-            let each = admin.fetch(&from, options);
-            let mut failure = each.as_ref().err().cloned();
-            options.wait = IDLE_WAIT;
-            for (id, fetched) in each.into_iter().flatten() {
-                let next = match fetched {
-                    Ok(mut fetched) => {
-                        fetched.records.retain(|record| record.offset < cursor.ends[&id]);
-                        let next =
-                            fetched.records.get(cursor.left).map_or(fetched.next, |it| it.offset);
-                        fetched.records.truncate(cursor.left);
-                        cursor.left -= fetched.records.len();
-                        if !self.print(&id, fetched.records)? {
-                            return Ok(());
-                        }
-                        next.min(cursor.ends[&id])
-                    }
-                    Err(error) if error.is_retriable() => {
-                        failure = Some(error.of(&id));
-                        continue;
-                    }
-                    Err(error) => skip_deleted(admin, &id, from[&id], error)?,
-                };
-                if let Some(before) = cursor.next.insert(id, next).filter(|before| *before < next) {
-                    bar.inc((next - before) as u64);
-                    options.wait = Duration::ZERO;
-                }
-            }
-            cursor.failing = failure.as_ref().map(|_| cursor.failing.unwrap_or_else(Instant::now));
-            match failure.zip(cursor.failing) {
-                Some((error, since)) if since.elapsed() > admin.target().timeout => {
-                    return Err(error.into());
-                }
-                Some(_) => std::thread::sleep(options.wait),
-                None => {}
-            }
-        }
-    }
-
-    /// Prints the records that a member of a share group gets.
-    fn share(&self, admin: &mut Admin, member: &mut ShareMember) -> Outcome {
-        let mut left = self.count.unwrap_or(usize::MAX);
-        // Since when, and for how many fetches, the member has had partitions and no records.
-        let mut idle = (Instant::now(), 0);
-        while left > 0 && !is_output_closed()? {
-            let wait = if idle.1 < member.leaders() { Duration::ZERO } else { IDLE_WAIT };
-            let deliveries = member.fetch(admin, left.min(SHARE_RECORDS_MAX), wait)?;
-            idle = if deliveries.is_empty() && member.is_assigned() {
-                (idle.0, idle.1 + 1)
-            } else {
-                (Instant::now(), 0)
-            };
-            if !self.follow && idle.1 > 2 * member.leaders() && idle.0.elapsed() > SHARE_IDLE_MAX {
-                break;
-            }
-            for delivery in deliveries {
-                let count = delivery.records.len().min(left);
-                let is_read = self.print(&delivery.id, delivery.records[..count].to_vec())?;
-                left = if is_read { left - count } else { 0 };
-                if let Err(error) =
-                    member.acknowledge(admin, &delivery, if is_read { count } else { 0 })
-                {
-                    output::note(format!(
-                        "{}: printed records may be delivered again: {error}.",
-                        delivery.id
-                    ));
-                }
-            }
+    /// Prints records up to the cursor's ends.
+    fn copy(&self, admin: &mut Admin, cursor: &mut Cursor, bar: &ProgressBar) -> Outcome {
+        let mut sink = Sink::unwatched();
+        while !cursor.open().is_empty() && cursor.left > 0 && !sink.is_closed() {
+            let passed = self.fetch(admin, cursor, &mut sink);
+            sink.flush(Duration::ZERO)?;
+            sink.taken().for_each(drop);
+            bar.inc(passed?);
         }
         Ok(())
     }
 
-    /// Returns whether the output still has a reader.
-    fn print(&self, id: &TopicPartition, records: Vec<Record>) -> Outcome<bool> {
-        let mut out = Vec::new();
-        for record in records {
-            match (&self.schemas, self.connection.format) {
-                (None, Format::Json) => {
-                    serde_json::to_writer(&mut out, &records::Json::of(id, record))?
+    /// Fetches once from each open partition, and prints the records. Returns the offsets that it has passed.
+    fn fetch(
+        &self,
+        admin: &mut Admin,
+        cursor: &mut Cursor,
+        sink: &mut Sink<Position>,
+    ) -> Outcome<u64> {
+        let options = FetchOptions {
+            bytes_max: 4 << 20,
+            records_max: cursor.left,
+            wait: cursor.wait,
+            read_committed: !self.read_uncommitted,
+        };
+        let (from, mut passed) = (cursor.open(), 0);
+        let each = admin.fetch(&from, options);
+        let mut failure = each.as_ref().err().cloned();
+        for (id, fetched) in each.into_iter().flatten() {
+            let position = |next| Position { partition: id.partition, next };
+            let next = match fetched {
+                Ok(mut fetched) => {
+                    fetched.records.retain(|record| record.offset < cursor.ends[&id]);
+                    let next =
+                        fetched.records.get(cursor.left).map_or(fetched.next, |it| it.offset);
+                    fetched.records.truncate(cursor.left);
+                    cursor.left -= fetched.records.len();
+                    for record in fetched.records {
+                        let offset = record.offset;
+                        sink.push(|out| self.render(&id, record, out))
+                            .inspect_err(|_| sink.mark(position(offset)))?;
+                        if sink.is_watched() {
+                            sink.mark(position(offset + 1));
+                        }
+                    }
+                    next.min(cursor.ends[&id])
                 }
-                (Some(schemas), Format::Json) => out.extend(schemas.json(id, record)?.bytes()),
-                (None, Format::Table) => records::render(&self.template, id, &record, &mut out)?,
-                (Some(schemas), Format::Table) => {
-                    records::render(&self.template, id, &schemas.replace(id, record)?, &mut out)?;
+                Err(error) if error.is_retriable() => {
+                    failure = Some(error.of(&id));
+                    continue;
                 }
+                Err(error) => skip_deleted(admin, &id, from[&id], error)?,
+            };
+            if next > from[&id] {
+                passed += next.abs_diff(from[&id]);
+                // Markers and aborted records may follow the last printed one.
+                sink.mark(position(next));
+                sink.flush(Duration::ZERO)?;
+                cursor.next.insert(id, next);
             }
-            out.extend((self.connection.format == Format::Json).then_some(b'\n'));
         }
-        if io::stdout().is_terminal() {
-            let steers = |it: char| it.is_control() && !it.is_ascii_whitespace();
-            out = String::from_utf8_lossy(&out).replace(steers, "\u{fffd}").into();
+        cursor.wait = if passed > 0 { Duration::ZERO } else { IDLE_WAIT };
+        cursor.failing = failure.as_ref().map(|_| cursor.failing.unwrap_or_else(Instant::now));
+        match failure.zip(cursor.failing) {
+            Some((error, since)) if since.elapsed() > admin.target().timeout => {
+                return Err(error.into());
+            }
+            Some(_) => std::thread::sleep(cursor.wait),
+            None => {}
         }
-        output::write(&out)
+        Ok(passed)
     }
-}
 
-/// A pipe without a reader reports an error, also while nothing is written.
-fn is_output_closed() -> Outcome<bool> {
-    Ok(poll(&mut [PollFd::new(io::stdout().as_fd(), PollFlags::empty())], 0u8)? > 0)
+    /// Appends a record to `out`.
+    fn render(&self, id: &TopicPartition, record: Record, out: &mut Vec<u8>) -> Outcome {
+        let start = out.len();
+        match (&self.schemas, self.connection.format) {
+            (None, Format::Json) => {
+                serde_json::to_writer(&mut *out, &records::Json::of(id, record))?
+            }
+            (Some(schemas), Format::Json) => out.extend(schemas.json(id, record)?.bytes()),
+            (None, Format::Table) => records::render(&self.template, id, &record, out)?,
+            (Some(schemas), Format::Table) => {
+                records::render(&self.template, id, &schemas.replace(id, record)?, out)?;
+            }
+        }
+        out.extend((self.connection.format == Format::Json).then_some(b'\n'));
+        if self.is_on_terminal {
+            let steers = |it: char| it.is_control() && !it.is_ascii_whitespace();
+            let text = String::from_utf8_lossy(&out[start..]).replace(steers, "\u{fffd}");
+            out.truncate(start);
+            out.extend(text.bytes());
+        }
+        Ok(())
+    }
 }
 
 /// The log start offset if retention has overtaken the reader, or else `error`.
