@@ -27,6 +27,7 @@ mod offsets;
 pub(crate) mod principals;
 mod produce;
 mod replicas;
+mod retention;
 mod share_groups;
 mod share_member;
 mod streams_groups;
@@ -48,11 +49,12 @@ pub use health::{
     Finding, ReachedLimit, Severity, Snapshot, USED_PERCENT_MAX, fails_check, health, health_with,
 };
 pub use lifecycle::NewTopic;
-pub(crate) use links::{FAILED, NOT_COMPARED};
-pub use links::{GroupStatus, LinkStatus, MirrorPartition, MirrorStatus};
+pub(crate) use links::{FAILED, NOT_COMPARED, STRANDED};
+pub use links::{GroupStatus, LinkStatus, MirrorPartition, MirrorStatus, StrandedGroup};
 pub use offsets::{Lag, OffsetSpec, Reset, ResetTo};
 pub use produce::Producer;
 pub use replicas::{Election, LogDir, Reassignment, Replica};
+pub(crate) use retention::{Expiry, Loss, losses_of_new_topic};
 pub use share_groups::{Blocker, SHARE, Window, Windows};
 pub use share_member::{Delivery, ShareMember};
 pub use streams_groups::{MemberTasks, STREAMS};

@@ -17,7 +17,7 @@ use net::process::Node;
 use security::Connector;
 use security::allowlist::{Allowlist, Unlisted};
 
-use crate::admin::{Admin, Error, NOT_COMPARED, Result, Target};
+use crate::admin::{Admin, Error, NOT_COMPARED, Result, STRANDED, Target};
 
 mod acls;
 mod ends;
@@ -155,9 +155,13 @@ impl Memory {
         self.forget_states();
     }
 
-    /// The groups could not be compared, so their earlier states say nothing.
+    /// The groups could not be compared, so their earlier states say nothing. A stranded one has not been seen to move.
     fn forget_states(&mut self) {
-        self.report.groups.values_mut().for_each(|it| *it = groups::failed(NOT_COMPARED));
+        self.report
+            .groups
+            .values_mut()
+            .filter(|it| it.state != STRANDED)
+            .for_each(|it| *it = groups::failed(NOT_COMPARED));
     }
 }
 
@@ -218,7 +222,7 @@ impl<'a> Session<'a> {
         self.end_first_copies(&found, &mut memory.goals)
             .unwrap_or_else(|error| note("topics", error));
         let scope = self.scope(&found, &memory.report.blocked);
-        match self.copy_offsets(&scope, false, &mut memory.groups) {
+        match self.sync_groups(&scope, false, &mut memory.groups) {
             Ok(groups) => {
                 memory.report.groups =
                     groups.into_iter().map(|(name, it)| (name, it.report)).collect();

@@ -171,7 +171,7 @@ def trial_findings() -> None:
             cluster[1].kill()
             cluster[1].start()
             cluster.run("produce", "hits", input=lines(3000))
-            cluster.run("config", "set", "--topic", "hits", "retention.bytes=1MiB")
+            cluster.run("config", "set", "--topic", "hits", "retention.bytes=1MiB", "--yes")
             until(lambda: 0 < tiers(cluster)["local_bytes"] < 2_500_000, "the retention")
             proxy.fault = lambda kind, key: None
             until(lambda: not kinds(cluster), "the end of the findings")

@@ -73,7 +73,7 @@ def trial_link() -> None:
             with copy_of(original, settings) as copy:
                 original[1].start()
                 original.run("link", "promote", "old", "--all", "--yes")
-                source.run("config", "set", "--topic", TOPIC, "retention.ms=123456")
+                source.run("config", "set", "--topic", TOPIC, "retention.ms=123456", "--yes")
                 until(lambda: "123456" in copy.run("config", "describe", "--topic", TOPIC, "--format", "json"), "the copied setting")
                 assert "123456" not in original.run("config", "describe", "--topic", TOPIC, "--format", "json")
     print("ok: the link of a copy changes its own cluster, although admin.client.config names the original")

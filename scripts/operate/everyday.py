@@ -58,7 +58,7 @@ def trial_backfill(cluster: Cluster) -> None:
     for hours in range(400, 0, -1):
         writer.produce("history", str(hours).ljust(200), timestamp=now_ms - hours * HOUR_MS)
     assert writer.flush(60) == 0
-    cluster.run("config", "set", "--topic", "history", f"retention.ms={24 * HOUR_MS}")
+    cluster.run("config", "set", "--topic", "history", f"retention.ms={24 * HOUR_MS}", "--yes")
     until(lambda: m.bounds(cluster.bootstrap, "history")[0] >= 400 - 27, "the end of the records that are too old")
     assert int(m.read(cluster.bootstrap, "history")[0].value()) >= 23
     ok("after a backfill, retention leaves about its time")

@@ -28,7 +28,7 @@ def link(source: Cluster, target: Cluster, *options: object) -> None:
     """Its own looks are so rare that only those of the commands count."""
     path = target.home / "source.properties"
     path.write_text(f"bootstrap.servers={source.bootstrap}\n")
-    target.run("link", "create", "old", "--from", path, "--topics", ".*", "--groups", ".*", "--sync-interval", "10m", *options)
+    target.run("link", "create", "old", "--from", path, "--topics", ".*", "--sync-interval", "10m", *options)
 
 
 def fill(cluster: Cluster, *topics: str) -> None:
@@ -92,6 +92,48 @@ def trial_groups(old: Cluster, new: Cluster) -> None:
     ok("a consumer without membership is seen; without the source there is no state")
 
 
+def trial_stranded(old: Cluster, new: Cluster) -> None:
+    def stranded() -> dict[str, list[str]]:
+        return {it["group"]: it["topics"] for it in m.status(new)["stranded_groups"]}
+
+    fill(old, "orders", "refunds", "jobs", "unread")
+    join(old, orders=10, refunds=20).close()
+    old.run("group", "reset", "workers", "--share", "--topic", "jobs", "--to-offset", 30, "--yes")
+    link(old, new, "--groups", "")
+    has(new.run("link", "status", "old", "--wait"), "billing", "stranded")
+    assert stranded() == {"billing": ["orders", "refunds"], "workers": ["jobs"]}
+    has(new.run("link", "failover", "old", "--all", "--dry-run"), "not copied the offsets of any group")
+    for flag in "--dry-run", "--yes":
+        has(new.run("link", "promote", "old", "--topic", "orders", flag, code=1), "does not copy the group billing")
+        has(new.run("link", "promote", "old", "--topic", "jobs", flag, code=1), "does not copy the group workers")
+        new.run("link", "promote", "old", "--topic", "unread", flag)
+    ok("a promotion refuses to strand a group that the link does not copy")
+
+    new.run("link", "promote", "old", "--topic", "refunds", "--force", "--yes")
+    new.run("group", "reset", "workers", "--share", "--topic", "jobs", "--to-offset", 30, "--yes")
+    new.run("link", "alter", "old", "--groups", ".*")
+    new.run("link", "promote", "old", "--all", "--yes")
+    assert not stranded() and committed(new, "orders") == 10
+    has(new.run("link", "delete", "old", "--yes", code=1), "1 group would stay behind", "billing")
+    new.run("link", "alter", "old", "--groups", "")
+    has(new.run("link", "delete", "old", "--yes", code=1), "does not copy its offsets in refunds")
+    new.run("group", "reset", "billing", "--topic", "refunds", "--to-offset", 20, "--yes")
+    new.run("link", "delete", "old", "--yes")
+    ok("a deletion refuses until each group has its offsets here")
+
+
+def trial_kept(old: Cluster, new: Cluster) -> None:
+    fill(old, "orders")
+    link(old, new, "--keep-deleted")
+    new.run("link", "status", "old", "--wait")
+    m.delete_before(old.bootstrap, "orders", 40)
+    until(lambda: m.status(new)["mirrors"][0]["partitions"][0]["source_start"] == 40, "the source's new start")
+    has(new.run("link", "alter", "old", "--keep-deleted=false", code=1), "loses 40 records", "--yes")
+    new.run("link", "alter", "old", "--keep-deleted=false", "--yes")
+    until(lambda: m.bounds(new.bootstrap, "orders") == (40, 100), "the mirror's new start")
+    ok("the end of --keep-deleted says what it deletes, and asks")
+
+
 def trial_left_behind(old: Cluster, new: Cluster) -> None:
     fill(old, "orders", "clash", "scratch", "__remote_log_metadata")
     m.create(new.bootstrap, "clash")
@@ -145,7 +187,7 @@ def trial_retention(old: Cluster, new: Cluster) -> None:
 
     fill(new, "local")
     for topic in ("clicks", "local"):
-        new.run("config", "set", "--topic", topic, "retention.ms=1")
+        new.run("config", "set", "--topic", topic, "retention.ms=1", "--yes")
     until(lambda: m.bounds(new.bootstrap, "local") == (100, 100), "retention")
     time.sleep(1)
     assert m.bounds(new.bootstrap, "clicks") == (98, 100)
@@ -194,6 +236,8 @@ def trial_moves(old: Cluster, new: Cluster) -> None:
 
 TRIALS: dict[str, tuple[Callable[[Cluster, Cluster], None], dict[str, Any], dict[str, Any]]] = {
     "groups": (trial_groups, {}, {}),
+    "stranded": (trial_stranded, {}, {}),
+    "kept": (trial_kept, {}, {}),
     "left_behind": (trial_left_behind, {}, {}),
     "stall": (trial_stall, {}, {}),
     "retention": (trial_retention, {}, QUICK_RETENTION),

@@ -88,7 +88,7 @@ def assert_history(machine: Machine, last: int) -> None:
 def assert_survives(site: Site, dead: str, asked: str) -> None:
     """Without that node, the other two are a quorum and an ISR."""
     site[dead].stop()
-    site.sh(asked, "ringbolt config set --topic hits retention.ms=9d  # repeat")
+    site.sh(asked, "ringbolt config set --topic hits retention.ms=9d --yes  # repeat")
     assert_intact(site[asked])
     site.sh(asked, "echo more | ringbolt produce hits -p 0 && echo more | ringbolt produce hits -p 1  # repeat")
 
@@ -247,7 +247,7 @@ def secure_running(site: Site) -> None:
         writer.assert_stored(site["node1"])
     assert not any(listens(it.address(), site.ports[port]) for it in site.each("node[1-3]") for port in (9092, 9093, 9094))
     site["node3"].stop()
-    site.sh("node1", "ringbolt config set --topic hits retention.ms=9d  # repeat")
+    site.sh("node1", "ringbolt config set --topic hits retention.ms=9d --yes  # repeat")
 
 
 @scenario

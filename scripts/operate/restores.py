@@ -85,7 +85,7 @@ def trial_beside(server: Server) -> None:
         old[1].settings["log.cleanup.policy"] = "compact"
         old[1].start()
         until(lambda: "bucket-not-compacted" in kinds(old), "a finding")
-        old.run("config", "set", "--topic", "orders", "cleanup.policy=delete")
+        old.run("config", "set", "--topic", "orders", "cleanup.policy=delete", "--yes")
         ok("a default that compacts is refused for tiered topics, or is a finding")
 
         old.run("produce", "orders", input=lines(1000, 1500))

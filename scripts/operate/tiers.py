@@ -308,11 +308,15 @@ def trial_settings() -> None:
 
         cluster.run("topic", "trim", TOPIC, "--to-offset", 1500, "--yes")
         assert cluster.run("consume", TOPIC) == values(1500, 12000)
-        configure("retention.bytes=5MiB")
+        assert "MiB of its oldest records" in configure("retention.bytes=5MiB", code=1)
+        configure("retention.bytes=1GiB")
+        configure("retention.bytes=5MiB", "--yes")
         until(lambda: start() > 5000, "the retention")
         assert start() < 7000 and cluster.run("consume", TOPIC) == values(start(), 12000)
         assert "remote.log.delete.on.disable" in configure("remote.storage.enable=false", code=1)
-        configure("remote.storage.enable=false", "remote.log.delete.on.disable=true")
+        switch_off = ["remote.storage.enable=false", "remote.log.delete.on.disable=true"]
+        assert f"{12000 - start():,} of its" in configure(*switch_off, code=1)
+        configure(*switch_off, "--yes")
         until(lambda: not minio.keys("data/") and start() == 12000, "an empty bucket")
         cluster.run("produce", TOPIC, input=values(0, 1))
         assert cluster.run("consume", TOPIC) == values(0, 1)

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use net::wire::Array;
 use net::wire::alter_configs::{self, Change, ChangedEntry, IncrementalAlterConfigsRequest};
 use net::wire::describe_configs::{self as wire, DescribeConfigsRequest, RequestResource};
 use serde::Serialize;
@@ -97,6 +98,21 @@ impl Admin {
         resources: &[Resource],
         keys: Option<&[&str]>,
     ) -> Result<Each<Resource, Vec<Config>>> {
+        self.describe_configs(resources, keys, false, |entries| {
+            let mut configs = Vec::from_iter(entries.iter().map(read));
+            configs.sort_by(|a, b| a.name.cmp(&b.name));
+            configs
+        })
+    }
+
+    /// Asks for the settings `keys`, or all, and has `read` convert those of each resource.
+    pub(super) fn describe_configs<T>(
+        &mut self,
+        resources: &[Resource],
+        keys: Option<&[&str]>,
+        include_synonyms: bool,
+        read: impl Fn(&Array<'_, wire::Entry<'_>>) -> T,
+    ) -> Result<Each<Resource, T>> {
         let route = |_: &mut Admin, all: &[Resource]| {
             Ok(all.iter().map(|it| (it.clone(), Ok(it.to()))).collect())
         };
@@ -110,17 +126,16 @@ impl Admin {
             });
             let request = DescribeConfigsRequest {
                 resources: resources.collect(),
-                include_synonyms: false,
+                include_synonyms,
                 include_documentation: keys.is_none(),
             };
             admin.call_once(to, &request, |response| {
                 Ok(Each::from_iter(response.results.iter().filter_map(|it| {
                     let resource = *named.get(&(it.resource_type, it.resource_name.into()))?;
-                    let mut configs = Vec::from_iter(it.configs.iter().map(read));
-                    configs.sort_by(|a, b| a.name.cmp(&b.name));
                     Some((
                         resource.clone(),
-                        check(it.error_code, it.error_message.as_deref()).map(|()| configs),
+                        check(it.error_code, it.error_message.as_deref())
+                            .map(|()| read(&it.configs)),
                     ))
                 })))
             })
@@ -132,6 +147,16 @@ impl Admin {
         &mut self,
         resource: &Resource,
         changes: &[(&str, Alter<'_>)],
+    ) -> Result<()> {
+        self.send_alter_configs(resource, changes, false)
+    }
+
+    /// Sends a change, or with `validate_only` asks whether it would be accepted.
+    pub(super) fn send_alter_configs(
+        &mut self,
+        resource: &Resource,
+        changes: &[(&str, Alter<'_>)],
+        validate_only: bool,
     ) -> Result<()> {
         let configs = changes.iter().map(|&(name, change)| {
             let (config_operation, value) = match change {
@@ -145,7 +170,7 @@ impl Admin {
         let (resource_type, name) = resource.wire();
         let resources =
             vec![Change { resource_type, resource_name: &name, configs: configs.collect() }].into();
-        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        let request = IncrementalAlterConfigsRequest { resources, validate_only };
         self.call(resource.to(), &request, |response| {
             response
                 .responses

@@ -29,6 +29,9 @@ const LOOK_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::
 /// The state of a group that could not be compared, and the reason if that holds for all groups.
 pub(crate) const FAILED: &str = "failed";
 pub(crate) const NOT_COMPARED: &str = "its offsets could not be compared just now";
+/// The state of a [`StrandedGroup`] in a broker's report, and the words before its topics in the reason.
+pub(crate) const STRANDED: &str = "stranded";
+const STRANDED_IN: &str = "the link does not copy its offsets in ";
 
 /// A link.
 #[derive(Clone, Debug, Serialize)]
@@ -46,6 +49,8 @@ pub struct LinkStatus {
     pub blocked: BTreeMap<String, String>,
     /// The matching groups with offsets in its topics.
     pub copied_groups: Vec<GroupStatus>,
+    /// The groups that it does not copy, and that could not go on here.
+    pub stranded_groups: Vec<StrandedGroup>,
     /// Whether the list of topics is that of a finished look at the source.
     pub has_looked: bool,
 }
@@ -114,6 +119,43 @@ pub struct GroupStatus {
     pub behind: i64,
     /// The reason for that state.
     pub reason: String,
+}
+
+impl GroupStatus {
+    /// The offsets by which it is behind, if they were compared.
+    pub(crate) fn known_behind(&self) -> Option<i64> {
+        (![FAILED, STRANDED].contains(&&*self.state)).then_some(self.behind)
+    }
+}
+
+/// A group that reads a link's topics at the source, and that the link does not copy: a share group, or one that its pattern
+/// leaves out. It has members at the source, or lacks an offset here.
+#[derive(Clone, Debug, Serialize)]
+pub struct StrandedGroup {
+    /// Its name.
+    pub group: String,
+    /// The topics in which it is stranded.
+    pub topics: Vec<String>,
+}
+
+impl StrandedGroup {
+    /// The reason in a broker's report, which has no other field for the topics.
+    pub(crate) fn reason(&self) -> String {
+        format!("{STRANDED_IN}{}", self.topics.join(","))
+    }
+
+    fn of_report(group: &str, reason: &str) -> StrandedGroup {
+        let topics = reason.trim_start_matches(STRANDED_IN).split(',');
+        StrandedGroup { group: group.into(), topics: topics.map(String::from).collect() }
+    }
+
+    /// The sentence that refuses a step because of it.
+    pub(crate) fn refusal(group: &str) -> String {
+        format!(
+            "the link does not copy the group {group}: add it with `ringbolt link alter --groups`, or stop it and give it \
+             offsets here with `ringbolt group reset`, or add --force"
+        )
+    }
 }
 
 fn word<S: serde::Serializer>(state: &MirrorState, serializer: S) -> Result<S::Ok, S::Error> {
@@ -238,6 +280,17 @@ impl LinkStatus {
         halted.chain(self.blocked.clone()).collect()
     }
 
+    /// The copied groups, and then the stranded ones.
+    pub(crate) fn groups(&self) -> Vec<GroupStatus> {
+        let stranded = self.stranded_groups.iter().map(|it| GroupStatus {
+            group: it.group.clone(),
+            state: STRANDED.into(),
+            behind: 0,
+            reason: it.reason(),
+        });
+        self.copied_groups.iter().cloned().chain(stranded).collect()
+    }
+
     /// Why [`LinkStatus::left_behind`] may lack topics, if it may.
     pub fn unchecked(&self) -> Option<&str> {
         let paused = self.link.paused.then_some("the link is paused");
@@ -261,7 +314,11 @@ impl LinkStatus {
         if part.is_syncing && !std::mem::replace(&mut self.has_looked, true) {
             self.problems.extend(part.problems.iter().map(String::from));
             self.blocked.extend(part.blocked.iter().map(|it| (it.topic.into(), it.reason.into())));
-            self.copied_groups.extend(part.groups.iter().map(|it| GroupStatus {
+            let (stranded, copied): (Vec<_>, Vec<_>) =
+                part.groups.iter().partition(|it| it.state == STRANDED);
+            self.stranded_groups
+                .extend(stranded.iter().map(|it| StrandedGroup::of_report(&it.group, &it.reason)));
+            self.copied_groups.extend(copied.into_iter().map(|it| GroupStatus {
                 group: it.group.into(),
                 state: it.state.into(),
                 behind: it.behind,
@@ -373,6 +430,7 @@ impl Admin {
                         mirrors: Vec::new(),
                         blocked: BTreeMap::new(),
                         copied_groups: Vec::new(),
+                        stranded_groups: Vec::new(),
                         has_looked: false,
                     };
                     all.entry(part.name.to_string()).or_insert_with(new).merge(&part);

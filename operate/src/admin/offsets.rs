@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use net::wire::delete_records::{self, DeleteRecordsRequest};
 use net::wire::list_offsets::{
-    EARLIEST, LATEST, ListOffsetsRequest, RequestPartition, RequestTopic,
+    EARLIEST, EARLIEST_LOCAL, LATEST, ListOffsetsRequest, RequestPartition, RequestTopic,
 };
 use serde::Serialize;
 
@@ -15,6 +15,8 @@ use super::{Admin, Each, Error, Result, TopicPartition, Window, all, check_leade
 pub enum OffsetSpec {
     /// The log start offset.
     Earliest,
+    /// The first offset on the leader's disk. A tiered topic has earlier ones only in the bucket (KIP-405).
+    EarliestLocal,
     /// The high watermark.
     Latest,
     /// The last stable offset, up to which `read_committed` reads.
@@ -79,6 +81,7 @@ impl Admin {
         // The ends come first, so that a record that arrives meanwhile is not skipped.
         let (timestamp, ends) = match spec {
             OffsetSpec::Earliest => (EARLIEST, Each::new()),
+            OffsetSpec::EarliestLocal => (EARLIEST_LOCAL, Each::new()),
             OffsetSpec::Latest | OffsetSpec::Stable => (LATEST, Each::new()),
             OffsetSpec::Time(millis) => (millis.max(0), self.offsets(ids, OffsetSpec::Latest)?),
         };

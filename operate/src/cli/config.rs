@@ -7,7 +7,7 @@ use net::config::store::StoreConfig;
 use net::limits::sizing::Sizing;
 use net::process;
 
-use super::output::{self, progress, table};
+use super::output::{self, Confirm, progress, table};
 use super::{Connection, Outcome, settings};
 use crate::admin::{Config, Resource};
 use crate::units;
@@ -51,15 +51,17 @@ enum Verb {
         #[command(flatten)]
         of: Subject,
     },
-    /// Change settings in a running cluster.
+    /// Change settings in a running cluster. A change that deletes records says so, and asks.
     Set {
         /// The settings. Times and sizes may have units, as in retention.ms=7d
         #[arg(required = true, value_name = "NAME=VALUE", value_parser = setting)]
         settings: Vec<(String, String)>,
         #[command(flatten)]
         of: Subject,
+        #[command(flatten)]
+        confirm: Confirm,
     },
-    /// Take back changes, so that the defaults apply again.
+    /// Take back changes, so that the defaults apply again. It asks if those delete records.
     #[command(alias = "delete")]
     Unset {
         /// The settings
@@ -67,6 +69,8 @@ enum Verb {
         names: Vec<String>,
         #[command(flatten)]
         of: Subject,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }
 
@@ -108,11 +112,13 @@ impl Line {
                 configs.retain(|it| !changed || it.source != "default");
                 of.connection.show(&configs, show(&configs))
             }
-            Some(Verb::Set { settings, of }) => {
-                change::set(&of, settings.iter().map(|(name, value)| (&**name, &**value)).collect())
-            }
-            Some(Verb::Unset { names, of }) => {
-                change::unset(&of, names.iter().map(String::as_str).collect())
+            Some(Verb::Set { settings, of, confirm }) => change::set(
+                &of,
+                confirm,
+                settings.iter().map(|(name, value)| (&**name, &**value)).collect(),
+            ),
+            Some(Verb::Unset { names, of, confirm }) => {
+                change::unset(&of, confirm, names.iter().map(String::as_str).collect())
             }
         }
     }

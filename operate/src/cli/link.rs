@@ -9,9 +9,11 @@ use coordinator::controller::Transition;
 use net::config::properties;
 use serde_json::json;
 
-use super::output::{note, progress};
+use super::output::{Confirm, note, progress};
 use super::{Connection, Outcome};
-use crate::admin::{self, Admin, LinkStatus, Target, read_settings};
+use crate::admin::{
+    self, Admin, LinkStatus, Loss, OffsetSpec, Target, TopicPartition, read_settings,
+};
 use crate::{link, units};
 
 mod check;
@@ -24,7 +26,7 @@ const SYNC_MS: i32 = 5_000;
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   ringbolt link check --from old.properties
-  ringbolt link create old --from old.properties --topics '.*' --groups '.*'
+  ringbolt link create old --from old.properties --topics '.*'
   ringbolt link status old --wait
   ringbolt link promote old --topic orders
   ringbolt link failover old --all")]
@@ -53,6 +55,8 @@ enum Verb {
         name: String,
         #[command(flatten)]
         settings: Settings,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// Show the state and the lag of each topic and group.
     Status(status::Status),
@@ -79,7 +83,7 @@ enum Verb {
     Promote(switch::Promote),
     /// Open mirrors for writing at once, because the source is gone.
     Failover(switch::Failover),
-    /// Remove a link whose topics are all promoted. They stay. Records that are only at the source give exit code 1.
+    /// Remove a link whose topics are all promoted. They stay. Records or groups that are only at the source give exit code 1.
     Delete(switch::Delete),
 }
 
@@ -95,7 +99,7 @@ struct Settings {
     /// Topics to leave out
     #[arg(long, value_name = "REGEX")]
     exclude_topics: Option<String>,
-    /// The groups whose offsets are copied
+    /// The groups whose offsets are copied; '' for none [default: all]
     #[arg(long, value_name = "REGEX")]
     groups: Option<String>,
     /// Copy the ACLs
@@ -148,7 +152,7 @@ impl Settings {
     }
 }
 
-/// A link that copies nothing.
+/// A link with the default settings, and without a source or topics.
 fn blank() -> Link {
     Link {
         source: String::new(),
@@ -156,7 +160,7 @@ fn blank() -> Link {
         client: Hidden(Vec::new()),
         topics: String::new(),
         excluded_topics: String::new(),
-        groups: String::new(),
+        groups: ".*".into(),
         acls: false,
         keeps_deleted: false,
         accepts_gaps: false,
@@ -217,11 +221,21 @@ impl Line {
                     ),
                 )
             }
-            Verb::Alter { name, settings } => {
-                let mut link = admin.link(&name)?.link;
+            Verb::Alter { name, settings, confirm } => {
+                let status = admin.link(&name)?;
+                let mut link = status.link.clone();
                 settings.apply(&mut link, connection)?;
+                let losses = if status.link.keeps_deleted && !link.keeps_deleted {
+                    kept_records(admin, &status)?
+                } else {
+                    Vec::new()
+                };
+                let plan = confirm.ask_about(
+                    &losses,
+                    "Deleted records do not come back. Change the link anyway?",
+                )?;
                 admin.update_link(&name, &link)?;
-                done(&name, format!("The link {name} is changed."))
+                done(&name, format!("{plan}The link {name} is changed."))
             }
             Verb::Pause { name, topic } => {
                 let status = admin.link(&name)?;
@@ -243,6 +257,33 @@ impl Line {
             Verb::Delete(delete) => delete.run(connection, admin),
         }
     }
+}
+
+/// The records that mirrors have kept although the source has deleted them.
+fn kept_records(admin: &mut Admin, status: &LinkStatus) -> Outcome<Vec<Loss>> {
+    let mut losses = Vec::new();
+    for mirror in status.read_only() {
+        let effect = if mirror.lag.is_some() {
+            let id = |partition| TopicPartition::new(&mirror.topic, partition);
+            let ids = Vec::from_iter(mirror.partitions.iter().map(|it| id(it.partition)));
+            let starts = admin.all_offsets(&ids, OffsetSpec::Earliest)?;
+            let kept = mirror
+                .partitions
+                .iter()
+                .map(|it| it.source_start.min(it.end) - starts[&id(it.partition)]);
+            match kept.map(|count| count.max(0)).sum::<i64>() {
+                0 => continue,
+                count => format!(
+                    "Without --keep-deleted it loses {} that the source has deleted.",
+                    units::plural(count, "record")
+                ),
+            }
+        } else {
+            "Without --keep-deleted it loses all that the source has deleted. The source has not told what that is.".into()
+        };
+        losses.push(Loss { subject: mirror.topic.clone(), effect });
+    }
+    Ok(losses)
 }
 
 fn resume(

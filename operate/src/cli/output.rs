@@ -126,6 +126,15 @@ pub struct Confirm {
 }
 
 impl Confirm {
+    /// Asks below a list of losses, unless it is empty. Returns the list as [`Confirm::ask_below`] does.
+    pub(super) fn ask_about(self, losses: &[impl Display], question: &str) -> Outcome<String> {
+        if losses.is_empty() {
+            return Ok(String::new());
+        }
+        let lines = Vec::from_iter(losses.iter().map(|it| printable(&it.to_string())));
+        self.ask_below(lines.join("\n"), question)
+    }
+
     /// Asks below a plan. Returns the plan as a paragraph for the result, unless it has been shown.
     pub fn ask_below(self, plan: String, question: impl Display) -> Outcome<String> {
         self.ask(format!("{plan}\n\n{question}"))?;

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::output::{self, Format};
 use super::records::{Bytes, Json, unescape};
 use super::{Connection, Outcome, config, topic};
-use crate::admin::{Producer, Resource};
+use crate::admin::{Expiry, Producer, Resource};
 use crate::units;
 
 /// Longest line of input, in bytes.
@@ -22,6 +22,7 @@ const BATCH_BYTES: usize = 16 << 10;
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "Writes are idempotent, with acks=all. A key goes to the partition that Java's producer chooses.
+A record that is older than the topic's retention.ms is refused, because it would be deleted at once.
 
 Examples:
   seq 1000 | ringbolt produce hits
@@ -52,8 +53,13 @@ pub(super) struct Line {
     /// Take key, value, headers and timestamp from lines as `consume --format json` prints them
     #[arg(long, conflicts_with = "key_separator")]
     from_json: bool,
+    /// Also write records that are older than the topic's retention.ms
+    #[arg(long)]
+    allow_expired: bool,
     #[command(flatten)]
     connection: Connection,
+    #[arg(skip)]
+    expiry: Option<Expiry>,
 }
 
 /// In the order of [`Codec::ALL`].
@@ -74,6 +80,7 @@ impl Line {
         topic::select(&topic, self.partition.as_slice())?;
         let configs = admin.configs(&Resource::Topic(self.topic.clone())).unwrap_or_default();
         let limit = config::value(&configs, "max.message.bytes").and_then(|it| it.parse().ok());
+        self.expiry = (!self.allow_expired).then(|| admin.expiry(&self.topic));
         // A codec may make a batch larger.
         let batch_bytes = limit.map_or(BATCH_BYTES, |limit: usize| limit / 2);
         let mut producer =
@@ -138,6 +145,17 @@ impl Line {
                 return Err(format!("line {number} {why}").into());
             }
         };
+        let now = units::now();
+        let timestamp = read.timestamp.filter(|it| *it >= 0).unwrap_or(now);
+        if let Some(Err(why)) = self.expiry.as_ref().map(|it| it.check(timestamp, now)) {
+            producer.flush()?;
+            return Err(format!(
+                "line {number}: {why}\n  Raise the limit with `ringbolt config set --topic {} retention.ms=…` \
+                 (-1 keeps all), or add --allow-expired.",
+                self.topic
+            )
+            .into());
+        }
         let own = read
             .headers
             .iter()
@@ -145,7 +163,7 @@ impl Line {
         let common =
             self.header.iter().map(|(name, value)| (name.as_str(), Some(value.as_bytes())));
         let record = NewRecord {
-            timestamp: Timestamp(read.timestamp.filter(|it| *it >= 0).unwrap_or_else(units::now)),
+            timestamp: Timestamp(timestamp),
             key: read.key.as_ref().map(|it| &it.0[..]).or(self.key.as_deref().map(str::as_bytes)),
             value: read
                 .value

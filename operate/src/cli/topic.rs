@@ -1,6 +1,7 @@
 //! `ringbolt topic`: creates, grows, trims, restores and deletes topics.
 
 use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
 
 use net::wire::ErrorCode;
 use serde_json::json;
@@ -48,6 +49,8 @@ enum Verb {
         /// Succeed if the topic exists, and leave it as it is
         #[arg(long)]
         if_not_exists: bool,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// Add partitions, or change the replication factor. For settings, see `ringbolt config set --topic`.
     Alter(alter::Alter),
@@ -105,7 +108,11 @@ impl Line {
         match self.verb {
             Verb::List { internal } => show::all(connection, admin, internal),
             Verb::Describe { topic } => show::one(connection, admin, &topic),
-            Verb::Create { topic, partitions, layout, if_not_exists } => {
+            Verb::Create { topic, partitions, layout, if_not_exists, confirm } => {
+                // No record is at stake yet, so a script is only told.
+                let confirm = Confirm { yes: confirm.yes || !std::io::stdin().is_terminal() };
+                let losses = admin::losses_of_new_topic(&topic, &layout.config);
+                let plan = confirm.ask_about(&losses, "Create the topic anyway?")?;
                 let done = match progress("Creating", |_| layout.create(admin, &topic, partitions))
                 {
                     Err(error)
@@ -116,7 +123,7 @@ impl Line {
                     created => created.map(|()| "Created")?,
                 };
                 let topic = settled(admin, &topic, 1)?;
-                connection.show(&topic, format!("{done} topic {}.", show::outline(&topic)))
+                connection.show(&topic, format!("{plan}{done} topic {}.", show::outline(&topic)))
             }
             Verb::Alter(alter) => alter.run(connection, admin),
             Verb::Trim(trim) => trim.run(connection, admin),

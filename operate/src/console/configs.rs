@@ -82,7 +82,13 @@ pub(super) fn alter(visit: &mut Visit<'_>) -> Result<Response> {
     let (_, value) = setting(&format!("{name}={}", if is_default { "" } else { value.trim() }))?;
     let value = (!is_default).then_some(value);
     let change = value.as_deref().map_or(Alter::Delete, Alter::Set);
-    let outcome = visit.admin.alter_configs(&Resource::Topic(topic.into()), &[(name, change)]);
+    let (resource, changes) = (Resource::Topic(topic.into()), [(name, change)]);
+    let losses = visit.admin.losses(&resource, &changes);
+    let back = view::url("/topics/configs", &[("name", topic), ("setting", name)]);
+    if let Some(question) = write::ask_about(visit, losses.as_deref().unwrap_or_default(), &back) {
+        return Ok(question);
+    }
+    let outcome = losses.and_then(|_| visit.admin.alter_configs(&resource, &changes));
     let value = value.map_or("the default".into(), |it| format!("{it:?}"));
     write::audit(visit, "configuration of topic", &outcome, format_args!("{name:?} to {value}"));
     outcome.map(|()| write::see_other("/topics/configs", &[("name", topic), ("done", "changed")]))

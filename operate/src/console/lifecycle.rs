@@ -5,7 +5,7 @@ use maud::html;
 use super::configs::setting;
 use super::view::{self, Page, input, optional_number};
 use super::{Visit, write};
-use crate::admin::{Error, NewTopic, Result};
+use crate::admin::{Error, NewTopic, Result, losses_of_new_topic};
 use crate::http::Response;
 use crate::units;
 
@@ -34,6 +34,20 @@ pub(super) fn create(visit: &mut Visit<'_>) -> Result<Response> {
         replication_factor: optional_number(request.field("replicas"), "the replication factor")?,
         configs: &configs,
     };
+    let back = view::url(
+        "/topics/create",
+        &[
+            ("name", topic.name),
+            ("partitions", request.field("partitions")),
+            ("replicas", request.field("replicas")),
+            ("configs", request.field("configs")),
+        ],
+    );
+    if let Some(question) =
+        write::ask_about(visit, &losses_of_new_topic(topic.name, &configs), &back)
+    {
+        return Ok(question);
+    }
     let outcome = visit.admin.create_topic(&topic);
     let or_default = |number: Option<i32>| number.map_or("default".into(), |it| it.to_string());
     let details = format!(

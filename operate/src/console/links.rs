@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, link, note, table, tile};
 use super::{Visit, charts, runbook};
-use crate::admin::{FAILED, LinkStatus, MirrorStatus, Result};
+use crate::admin::{LinkStatus, MirrorStatus, Result};
 use crate::cli::output::brief;
 use crate::http::Request;
 use crate::units;
@@ -36,7 +36,7 @@ fn one(request: &Request, status: &LinkStatus) -> Markup {
     let passes = view::filter(request);
     let mut mirrors = Vec::from_iter(status.mirrors.iter().filter(|it| passes(&it.topic)));
     mirrors.sort_by_key(|it| (it.state != MirrorState::Failed, std::cmp::Reverse(it.lag)));
-    let groups = Vec::from_iter(status.copied_groups.iter().filter(|it| passes(&it.group)));
+    let groups = Vec::from_iter(status.groups().into_iter().filter(|it| passes(&it.group)));
     let ((mirrors, foot), (groups, groups_foot)) =
         (view::paged(request, &mirrors), view::paged(request, &groups));
     let failed = status.mirrors.iter().filter(|it| it.state == MirrorState::Failed).count();
@@ -70,7 +70,7 @@ fn one(request: &Request, status: &LinkStatus) -> Markup {
                     @for it in groups { tr {
                         td.wrap { (link("/groups/offsets", &it.group)) }
                         td { (it.state) }
-                        td.n { (known((it.state != FAILED).then(|| count(it.behind)))) }
+                        td.n { (known(it.known_behind().map(count))) }
                         td.wide.wrap.dim { (it.reason) }
                     } }
                 }))

@@ -96,6 +96,7 @@ fn produce(
     if partition.is_some_and(|it| !(0..=last).contains(&it)) {
         return Err(Error::Invalid(format!("the topic has the partitions 0 to {last}")));
     }
+    visit.admin.expiry(&topic.name).check(record.timestamp.0, record.timestamp.0)?;
     let admin = Admin::short_lived(visit.admin.target().clone(), PATIENCE);
     let mut producer = Producer::new(admin, &topic, Codec::None, usize::MAX)?;
     producer.send(partition, record)?;

@@ -7,8 +7,9 @@ use std::fmt::Display;
 use maud::{Markup, html};
 use net::api::authorizer::AUDIT_CONSOLE;
 
-use super::{Visit, view};
-use crate::admin::{Error, Result};
+use super::Visit;
+use super::view::{self, Page};
+use crate::admin::{Error, Loss, Result};
 use crate::cli::output::{brief, printable};
 use crate::http::Response;
 
@@ -27,6 +28,34 @@ pub(super) fn submit(visit: &Visit<'_>, label: &str, command: &str) -> Markup {
             div { (view::note("idle", "This console only reads.", html! { "Use " code { (command) } ", or set " code { "admin.console=write" } "." })) }
         }
     }
+}
+
+/// The field by which a visitor accepts the losses of a change.
+const ACCEPTED: &str = "losses";
+
+/// The page that asks before a change deletes records; `None` if it deletes none, or the visitor has agreed. The page
+/// posts the same fields again, and its other link leads `back`.
+pub(super) fn ask_about(visit: &Visit<'_>, losses: &[Loss], back: &str) -> Option<Response> {
+    let request = visit.request;
+    if losses.is_empty() || request.field(ACCEPTED) == "accepted" {
+        return None;
+    }
+    let title = "This deletes records";
+    let fields = Vec::from_iter(request.fields().iter().map(|(name, _)| &**name));
+    let body = html! {
+        (view::heading(request, title, None))
+        section { form.fields.bad method="post" action=(request.path) {
+            div.notes role="alert" { @for loss in losses { (view::note("bad", &format!("{}:", loss.subject), &loss.effect)) } }
+            p { "Nothing has changed yet. Deleted records do not come back." }
+            (view::hidden(request, &fields))
+            div {
+                button #send .primary name=(ACCEPTED) value="accepted" { "Go on anyway" }
+                " " a href=(back) { "Cancel" }
+            }
+        } }
+    };
+    let page = Page { title: title.into(), body };
+    Some(visit.console.show(request, 409, Some(&visit.principal), &page))
 }
 
 /// Logs a change to the topic or group in the field `name`, whether it succeeded or not.

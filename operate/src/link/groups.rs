@@ -1,4 +1,5 @@
-//! Reads the groups of both clusters, and copies their committed offsets. [`coordinator::link::groups`] decides.
+//! Reads the groups of both clusters, copies their committed offsets, and finds those that would be stranded.
+//! [`coordinator::link::groups`] decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +10,8 @@ use net::wire::ErrorCode;
 
 use super::{Session, now};
 use crate::admin::{
-    Admin, Each, Error, FAILED, GroupListing, GroupOffsets, OffsetSpec, Result, TopicPartition,
-    all, only,
+    Admin, Each, Error, FAILED, GroupListing, GroupOffsets, OffsetSpec, Result, STRANDED,
+    StrandedGroup, TopicPartition, all, only,
 };
 use crate::cli::output::list;
 
@@ -64,21 +65,77 @@ impl Look<'_> {
 
 impl Session<'_> {
     /// Copies and compares the offsets in the topics of `scope`. If it `is_last`, a group fails while a transaction may
-    /// change them.
-    pub(super) fn copy_offsets(
+    /// change them. A group that the link does not copy has an outcome only if it is stranded, or cannot be read.
+    pub(super) fn sync_groups(
         &mut self,
         scope: &Scope,
         is_last: bool,
         trackers: &mut Trackers,
     ) -> Result<BTreeMap<String, Outcome>> {
-        if scope.is_empty() || self.link.groups.is_empty() {
+        if scope.is_empty() {
             return Ok(BTreeMap::new());
         }
         let pattern = Pattern::new(&self.link.groups).map_err(Error::Invalid)?;
         // The list comes first: the offsets of a group without members are final.
-        let groups = listed(&mut self.source)?
-            .filter(|it| it.protocol != "share" && pattern.matches(&it.name));
-        let members = with_members(&mut self.source, groups.collect())?;
+        let (copied, others) = listed(&mut self.source)?
+            .partition(|it| it.protocol != "share" && pattern.matches(&it.name));
+        let mut outcomes = self.copy_offsets(copied, scope, is_last, trackers)?;
+        outcomes.extend(self.find_stranded(others, scope)?);
+        Ok(outcomes)
+    }
+
+    /// Those of the source's `groups` that still have members there, or lack an offset here.
+    fn find_stranded(
+        &mut self,
+        groups: Vec<GroupListing>,
+        scope: &Scope,
+    ) -> Result<BTreeMap<String, Outcome>> {
+        let members = with_members(&mut self.source, groups)?;
+        let mut at_source = self.source.committed(&Vec::from_iter(members.keys().cloned()))?;
+        for offsets in at_source.values_mut().flatten() {
+            offsets.retain(|id, _| scope.contains_key(&id.topic));
+        }
+        at_source.retain(|_, offsets| !offsets.as_ref().is_ok_and(BTreeMap::is_empty));
+        let mut here = self.local.committed(&Vec::from_iter(at_source.keys().cloned()))?;
+        let mut outcomes = BTreeMap::new();
+        for (group, there) in at_source {
+            let has_members = members[&group] == Ok(true);
+            let topics = there.and_then(|there| {
+                let here = here.remove(&group).unwrap_or(Err(Error::left_out()))?;
+                let ids = there.into_keys().filter(|id| has_members || !here.contains_key(id));
+                Ok(BTreeSet::from_iter(ids.map(|id| id.topic)))
+            });
+            let outcome = match topics {
+                Ok(topics) if topics.is_empty() => continue,
+                Ok(topics) => {
+                    let stranded = StrandedGroup {
+                        group: group.clone(),
+                        topics: topics.iter().cloned().collect(),
+                    };
+                    let report =
+                        GroupReport { state: STRANDED, behind: 0, reason: stranded.reason() };
+                    Outcome { report, topics, has_members }
+                }
+                // Its members may read other topics.
+                Err(error) => Outcome {
+                    report: failed(error),
+                    topics: scope.keys().cloned().collect(),
+                    has_members: false,
+                },
+            };
+            outcomes.insert(group, outcome);
+        }
+        Ok(outcomes)
+    }
+
+    fn copy_offsets(
+        &mut self,
+        groups: Vec<GroupListing>,
+        scope: &Scope,
+        is_last: bool,
+        trackers: &mut Trackers,
+    ) -> Result<BTreeMap<String, Outcome>> {
+        let members = with_members(&mut self.source, groups)?;
         trackers.retain(|name, _| members.contains_key(name));
         let is_in_scope = |topic: &str| scope.contains_key(topic);
         let names = Vec::from_iter(members.keys().cloned());

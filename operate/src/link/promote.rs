@@ -9,7 +9,7 @@ use engine::ids::TopicId;
 
 use super::topics::is_same;
 use super::{Known, Memory, Session, now};
-use crate::admin::{FAILED, OffsetSpec, Result, Topic, TopicPartition};
+use crate::admin::{FAILED, OffsetSpec, Result, STRANDED, StrandedGroup, Topic, TopicPartition};
 
 /// By topic and version of its state.
 pub(super) type Promotions = BTreeMap<(TopicId, i32), Promotion>;
@@ -81,11 +81,13 @@ impl Session<'_> {
         let mut obstacles =
             BTreeMap::from_iter(failed.map(|(name, why)| (name, Verdict::Wait(why))));
         let scope = ready.keys().map(|name| (name.clone(), None)).collect();
-        for (group, outcome) in self.copy_offsets(&scope, true, &mut memory.groups)? {
+        for (group, outcome) in self.sync_groups(&scope, true, &mut memory.groups)? {
             let is_forced = |name: &&String| Note::of(&ready[*name].1) == Some(Note::Forced);
             for name in outcome.topics.iter().filter(|name| !is_forced(name)) {
                 let is_read = |id| memory.groups[&group].has_just_changed(id, now());
-                let obstacle = if outcome.has_members {
+                let obstacle = if outcome.report.state == STRANDED {
+                    Verdict::Refuse(StrandedGroup::refusal(&group))
+                } else if outcome.has_members {
                     Verdict::Refuse(format!(
                         "the group {group} has members at the source: move it first, or add --force"
                     ))

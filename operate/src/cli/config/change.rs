@@ -1,4 +1,4 @@
-//! `ringbolt config set` and `unset`: makes a change, and says what it has done.
+//! `ringbolt config set` and `unset`: asks before a change deletes records, makes it, and says what it has done.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,13 @@ use serde_json::json;
 use super::{Subject, explained};
 use crate::admin::{Admin, Alter, Config, Resource};
 use crate::cli::Outcome;
-use crate::cli::output::{list, progress};
+use crate::cli::output::{Confirm, list, progress};
 
 /// Ringbolt's description of each setting that it only accepts begins like this.
 const NO_EFFECT: &str = "Has no effect";
+
+const FORECASTING: &str = "Looking for records that it would delete";
+const QUESTION: &str = "Deleted records do not come back. Change the settings anyway?";
 
 /// The settings of a resource before the change.
 struct Known {
@@ -100,13 +103,16 @@ impl Known {
     }
 }
 
-pub(super) fn set(of: &Subject, values: BTreeMap<&str, &str>) -> Outcome {
+pub(super) fn set(of: &Subject, confirm: Confirm, values: BTreeMap<&str, &str>) -> Outcome {
     let admin = &mut of.connection.admin()?;
     let known = progress("Asking for settings", |_| Known::ask(admin, of.resource()))?;
     let changes = Vec::from_iter(values.iter().map(|(name, value)| (*name, Alter::Set(value))));
+    let refused = |error| known.with_hints(with_advice(&error), values.keys().copied());
+    let losses = progress(FORECASTING, |_| admin.losses(&known.resource, &changes));
+    let plan = confirm.ask_about(&losses.map_err(refused)?, QUESTION)?;
     progress("Changing settings", |_| admin.alter_configs(&known.resource, &changes))
-        .map_err(|error| known.with_hints(with_advice(&error), values.keys().copied()))?;
-    let mut text = format!("Set {} for {}.", list(values.keys()), known.resource);
+        .map_err(refused)?;
+    let mut text = format!("{plan}Set {} for {}.", list(values.keys()), known.resource);
     let (mut shown, mut unused) = (BTreeMap::new(), Vec::new());
     for (name, value) in &values {
         let value = Some(*value).filter(|_| !known.is_secret(name));
@@ -122,7 +128,7 @@ pub(super) fn set(of: &Subject, values: BTreeMap<&str, &str>) -> Outcome {
     of.connection.show(&json!({ "changed": names, "values": shown, "no_effect": unused }), text)
 }
 
-pub(super) fn unset(of: &Subject, mut names: Vec<&str>) -> Outcome {
+pub(super) fn unset(of: &Subject, confirm: Confirm, mut names: Vec<&str>) -> Outcome {
     names.sort_unstable();
     names.dedup();
     let admin = &mut of.connection.admin()?;
@@ -134,12 +140,14 @@ pub(super) fn unset(of: &Subject, mut names: Vec<&str>) -> Outcome {
         return Err(known.with_hints(error, unknown).into());
     }
     let changes = Vec::from_iter(names.iter().map(|name| (*name, Alter::Delete)));
+    let losses = progress(FORECASTING, |_| admin.losses(resource, &changes))?;
+    let plan = confirm.ask_about(&losses, QUESTION)?;
     progress("Changing settings", |_| admin.alter_configs(resource, &changes))?;
     let (set, not_set): (Vec<&str>, Vec<&str>) = names.iter().partition(|name| known.is_set(name));
     let mut lines =
         Vec::from_iter((!set.is_empty()).then(|| format!("Unset {} for {resource}.", list(&set))));
     lines.extend(not_set.iter().map(|name| format!("{name} was not set for {resource}.")));
-    of.connection.show(&json!({ "changed": names, "not_set": not_set }), lines.join("\n"))
+    of.connection.show(&json!({ "changed": names, "not_set": not_set }), plan + &lines.join("\n"))
 }
 
 fn with_advice(error: &crate::admin::Error) -> String {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use coordinator::cluster::links::MirrorState;
 use serde_json::{Value, json};
 
-use crate::admin::{Admin, FAILED, LinkStatus, MirrorStatus};
+use crate::admin::{Admin, LinkStatus, MirrorStatus};
 use crate::cli::output::{or_dash, printable, progress, table};
 use crate::cli::{Connection, Outcome};
 use crate::units;
@@ -198,10 +198,10 @@ fn as_text(status: &LinkStatus) -> String {
         0 => "The link has not looked at the source yet.".into(),
         _ => table(["TOPIC", "STATE", "COPIED", ">LAG", ">LEFT", "REASON"], mirrors.chain(blocked)),
     };
-    if !status.copied_groups.is_empty() {
-        let groups = status.copied_groups.iter();
-        let rows = groups.map(|it| {
-            let behind = or_dash((it.state != FAILED).then(|| units::count(it.behind)));
+    let groups = status.groups();
+    if !groups.is_empty() {
+        let rows = groups.iter().map(|it| {
+            let behind = or_dash(it.known_behind().map(units::count));
             [it.group.clone(), it.state.clone(), behind, it.reason.clone()]
         });
         text += &format!("\n\n{}", table(["GROUP", "STATE", ">BEHIND", "REASON"], rows));

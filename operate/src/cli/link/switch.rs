@@ -8,8 +8,8 @@ use coordinator::controller::Transition;
 use coordinator::link::{Note, QUIET};
 use serde_json::{Value, json};
 
-use crate::admin::{self, Admin, LinkStatus, MirrorStatus};
-use crate::cli::output::{Confirm, DRY_RUN, or_dash, printable, progress, table};
+use crate::admin::{self, Admin, FAILED, LinkStatus, MirrorStatus, STRANDED, StrandedGroup};
+use crate::cli::output::{Confirm, DRY_RUN, list, or_dash, printable, progress, table};
 use crate::cli::{Connection, Outcome};
 use crate::units::{self, plural};
 
@@ -57,7 +57,7 @@ pub(super) struct Promote {
     /// How long to wait for the last records and for open transactions; then the topics go on mirroring
     #[arg(long, default_value = "2m", value_name = "DURATION", value_parser = units::parse_duration)]
     wait: Duration,
-    /// Promote although a group still reads at the source, or --all leaves topics behind
+    /// Promote although a group still reads at the source or is not copied, or --all leaves topics behind
     #[arg(long)]
     force: bool,
 }
@@ -76,9 +76,9 @@ impl Promote {
             // Leaders hear of the source at least twice a second.
             std::thread::sleep(QUIET);
             let later = admin.link_now(name)?;
-            let readers = if self.force { BTreeMap::new() } else { readers(admin, &later)? };
+            let obstacles = if self.force { BTreeMap::new() } else { obstacles(admin, &later)? };
             Vec::from_iter(chosen.iter().map(|it| {
-                forecast(it, later.mirror(&it.topic).unwrap_or(it), readers.get(&it.topic))
+                forecast(it, later.mirror(&it.topic).unwrap_or(it), obstacles.get(&it.topic))
             }))
         } else if !left_behind.is_empty() && !self.force {
             let why = "other topics would stay behind; --force goes on without those";
@@ -177,23 +177,27 @@ impl Promote {
     }
 }
 
-/// For each topic that is still read at the source, one of the groups that do so.
-fn readers(admin: &mut Admin, status: &LinkStatus) -> Outcome<BTreeMap<String, String>> {
+/// For each topic whose promotion would strand a group, a sentence about one such group.
+fn obstacles(admin: &mut Admin, status: &LinkStatus) -> Outcome<BTreeMap<String, String>> {
     let active = status.copied_groups.iter().filter(|it| it.state == "active");
     let active = Vec::from_iter(active.map(|it| it.group.clone()));
-    let mut readers = BTreeMap::new();
+    let mut obstacles = BTreeMap::new();
     for (group, copied) in admin.group_offsets(&active, false, |_| true)? {
         let topics = match copied {
             Ok(offsets) => Vec::from_iter(offsets.into_keys().map(|id| id.topic)),
             Err(_) => status.read_only().map(|it| it.topic.clone()).collect(),
         };
-        readers.extend(topics.into_iter().map(|topic| (topic, group.clone())));
+        let why = format!("the group {group} still reads it at the source");
+        obstacles.extend(topics.into_iter().map(|topic| (topic, why.clone())));
     }
-    Ok(readers)
+    for StrandedGroup { group, topics } in &status.stranded_groups {
+        obstacles.extend(topics.iter().map(|topic| (topic.clone(), StrandedGroup::refusal(group))));
+    }
+    Ok(obstacles)
 }
 
-/// The outcome that a promotion would have, from two looks at the mirror. `reader` is a group that reads it at the source.
-fn forecast(before: &MirrorStatus, now: &MirrorStatus, reader: Option<&String>) -> Row {
+/// The outcome that a promotion would have, from two looks at the mirror. An `obstacle` is about a group.
+fn forecast(before: &MirrorStatus, now: &MirrorStatus, obstacle: Option<&String>) -> Row {
     let ends = |it: &MirrorStatus| Vec::from_iter(it.partitions.iter().map(|it| it.source_end));
     let is_stuck = now.lag.is_none() || now.partitions.iter().any(|it| it.problem.is_some());
     let (is_ready, why) = if now.state.is_writable() {
@@ -204,8 +208,8 @@ fn forecast(before: &MirrorStatus, now: &MirrorStatus, reader: Option<&String>) 
         (false, now.reason.clone().unwrap_or_else(|| "the source has not answered yet".into()))
     } else if before.lag.is_some() && ends(before) != ends(now) {
         (false, "the source still takes writes: stop its producers first".into())
-    } else if let Some(group) = reader {
-        (false, format!("the group {group} still reads it at the source"))
+    } else if let Some(why) = obstacle {
+        (false, why.clone())
     } else if now.lag > Some(0) {
         (true, format!("it would wait for {}", plural(now.lag.unwrap_or(0), "offset")))
     } else if now.open_transactions() > 0 {
@@ -237,7 +241,7 @@ fn wait_until_writable<'t>(
 pub(super) struct Delete {
     /// The link
     name: String,
-    /// Delete it although records stay behind at the source; mirrors that cannot copy are failed over
+    /// Delete it although records or groups stay behind at the source; mirrors that cannot copy are failed over
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -260,6 +264,22 @@ impl Delete {
             )
             .into());
         }
+        let unchecked = status.unchecked();
+        let mut groups = status.groups();
+        groups.retain(|it| match &*it.state {
+            STRANDED | "active" | "behind" => true,
+            state => state == FAILED && unchecked.is_none(),
+        });
+        if let Some(first) = groups.first().filter(|_| is_deletable && !force) {
+            return Err(format!(
+                "{} would stay behind ({}: {}); `ringbolt link status {name}` lists them, `ringbolt group reset` gives \
+                 a group offsets here, and --force deletes the link anyway",
+                plural(groups.len(), "group"),
+                printable(&first.group),
+                first.reason
+            )
+            .into());
+        }
         let halted = status.read_only().filter(|_| is_deletable);
         let halted =
             Vec::from_iter(halted.map(|it| Transition::new(&it.topic, MirrorState::FailedOver)));
@@ -270,9 +290,11 @@ impl Delete {
         admin::all(admin.move_mirrors(&name, &halted)?)?;
         admin.delete_link(&name)?;
         let mut text = format!("The link {name} is deleted. Its topics stay.");
-        let unchecked = status.unchecked();
         if let Some(why) = unchecked {
-            text += &format!("\nThe source was not checked for later records: {}", printable(why));
+            text += &format!(
+                "\nThe source was not checked for later records or for groups: {}",
+                printable(why)
+            );
         }
         connection.show(&json!({ "link": name, "unchecked": unchecked }), text)
     }
@@ -327,13 +349,26 @@ impl Failover {
                 units::count(it.open_transactions()),
             ]
         });
-        let plan = format!(
+        let mut plan = format!(
             "{}\n\nAlso missing is all that the source took after it was last heard. Open transactions are aborted, and one \
              that spans partitions may be committed in only some of them. Groups go on at their last copied offsets.",
             table(["TOPIC", ">MISSING OFFSETS", "SOURCE LAST HEARD", ">OPEN TRANSACTIONS"], rows)
         );
+        let mut stranded = status.stranded_groups.clone();
+        stranded.retain(|it| chosen.iter().any(|mirror| it.topics.contains(&mirror.topic)));
+        let uncopied = if status.link.groups.is_empty() {
+            Some("any group".into())
+        } else {
+            (!stranded.is_empty()).then(|| printable(&list(stranded.iter().map(|it| &it.group))))
+        };
+        if let Some(groups) = uncopied {
+            plan += &format!(
+                "\n\nThe link has not copied the offsets of {groups}. A group without offsets skips its unread records \
+                 by default, so run `ringbolt group reset` before its consumers start."
+            );
+        }
         let topics = Vec::from_iter(chosen.iter().map(loss_as_json));
-        let value = json!({ "link": name, "dry_run": dry_run, "topics": topics });
+        let value = json!({ "link": name, "dry_run": dry_run, "topics": topics, "stranded_groups": stranded });
         if *dry_run {
             return connection.show(&value, format!("{plan}\n\n{DRY_RUN}"));
         }
