@@ -52,8 +52,8 @@ use net::wire::end_txn::{EndTxnRequest, EndTxnResponse};
 use net::wire::fetch::{FetchRequest, FetchResponse};
 use net::wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 use net::wire::health::{
-    DescribeHealthRequest, DescribeHealthResponse, ReadReplicaRequest, ReadReplicaResponse,
-    StartScrubRequest, StartScrubResponse,
+    ClearFindingsRequest, ClearFindingsResponse, DescribeHealthRequest, DescribeHealthResponse,
+    ReadReplicaRequest, ReadReplicaResponse, StartScrubRequest, StartScrubResponse,
 };
 use net::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
@@ -259,8 +259,9 @@ entries! {
         DeleteShareGroupOffsetsRequest<'_>, QuorumRequest<'_>, ControlRequest<'_>,
         MetadataFetchRequest, QuorumChangeRequest<'_>,
         ShareStoreRequest<'_>, ShareInspectRequest<'_>, DeadLettersRequest<'_>, ReadReplicaRequest,
-        LifelineRequest, DescribeLinksRequest, AlterLinkRequest<'_>, DescribeHealthRequest, StartScrubRequest,
+        LifelineRequest, DescribeLinksRequest, AlterLinkRequest<'_>, DescribeHealthRequest<'_>, StartScrubRequest,
         ListStoredTopicsRequest<'_>, RestoreTopicRequest<'_>, CleanBucketRequest<'_>,
+        ClearFindingsRequest<'_>,
 }
 
 entries! {
@@ -297,6 +298,7 @@ entries! {
         ShareStoreResponse<'_>, ShareInspectResponse<'_>, DeadLettersResponse, ReadReplicaResponse<'_>,
         LifelineResponse, DescribeLinksResponse<'_>, AlterLinkResponse<'_>, DescribeHealthResponse<'_>,
         StartScrubResponse, ListStoredTopicsResponse<'_>, RestoreTopicResponse<'_>, CleanBucketResponse<'_>,
+        ClearFindingsResponse<'_>,
 }
 
 /// Which message, in which version, the input is about, and its body.

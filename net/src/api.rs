@@ -26,6 +26,7 @@ pub mod elect_leaders;
 pub mod features;
 pub mod fetch;
 pub mod find_coordinator;
+mod findings;
 pub mod group_offsets;
 pub mod groups;
 mod health;

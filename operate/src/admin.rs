@@ -16,6 +16,7 @@ mod cluster;
 mod configs;
 mod copied_offsets;
 mod error;
+mod examination;
 mod fetch;
 mod group_member;
 mod groups;
@@ -40,14 +41,15 @@ pub use cluster::{Broker, Cluster, Feature, Quorum, Voter};
 pub use configs::{Alter, Config, Resource};
 pub(crate) use copied_offsets::GroupOffsets;
 pub use error::{Error, Result, check};
+pub use examination::{Examination, Loss, PendingTransaction, UnusedCopy};
 pub use fetch::{DECODED_BYTES_MAX, FetchOptions, Fetched, Record};
 pub use group_member::GroupMember;
 pub use groups::{Group, GroupListing, Member};
-pub use healing::{ControllerHealth, Damaged, DirProgress, Healing, Release};
-pub(crate) use health::slower_than;
+pub use healing::{Certificate, ControllerHealth, Damaged, DirProgress, Healing, Release};
 pub use health::{
     Finding, ReachedLimit, Severity, Snapshot, USED_PERCENT_MAX, fails_check, health, health_with,
 };
+pub(crate) use health::{START_CONTROLLERS, majority_responds, slower_than, unexamined};
 pub use lifecycle::NewTopic;
 pub(crate) use links::{FAILED, NOT_COMPARED, STRANDED};
 pub use links::{GroupStatus, LinkStatus, MirrorPartition, MirrorStatus, StrandedGroup};

@@ -15,6 +15,7 @@ mod bench;
 mod bug_report;
 mod check;
 mod clean_bucket;
+mod clear;
 mod cluster;
 pub(crate) mod config;
 mod consume;

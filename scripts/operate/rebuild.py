@@ -102,6 +102,9 @@ def main() -> None:
             shutil.rmtree(node.dirs[0])
             node.start()
         run("quorum", "add", *(node.controller for node in controllers[:2]), "--config", survivor.config)
+        assert "a topic or partition that the cluster lacks" in cluster.run("cluster", "status", "--check", code=1)
+        cluster.run("cluster", "clean-copies", "--yes")
+        cluster.run("cluster", "accept-loss", "--yes")
         until(lambda: cluster.run("cluster", "status", "--check"), "a healthy cluster")
         survivor.kill()
         until(lambda: cluster.run("topic", "create", "later", "--if-not-exists"), "a new active controller")
@@ -120,7 +123,7 @@ def early_replacements() -> None:
             shutil.rmtree(node.dirs[0])
             node.start(wait=False)
         until(lambda: survivor.log.read_text().count("its directory is") >= 2, "the greetings of the empty nodes")
-        assert f"as {survivor.controller} sees it" in run("quorum", "status", "--config", survivor.config)
+        assert f"as {survivor.controller} sees it" in run("quorum", "status", "--config", survivor.config, code=1)
         for node in cluster.nodes:
             node.kill()
         run("quorum", "rebuild", "--yes", "--config", survivor.config)

@@ -6,9 +6,9 @@ use super::context::RequestContext;
 use super::{
     acls, alter_configs, api_versions, client_quotas, cluster, consumer_groups, create_topics,
     credentials, delegation_tokens, describe_configs, describe_groups, describe_topics,
-    elect_leaders, features, find_coordinator, group_offsets, groups, health, links, log_dirs,
-    metadata, offsets, producers, quorum, reassignments, restore, share_fetch, share_groups,
-    share_offsets, share_peers, streams_groups, topics, transactions, txn_offsets,
+    elect_leaders, features, find_coordinator, findings, group_offsets, groups, health, links,
+    log_dirs, metadata, offsets, producers, quorum, reassignments, restore, share_fetch,
+    share_groups, share_offsets, share_peers, streams_groups, topics, transactions, txn_offsets,
 };
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -92,6 +92,7 @@ pub async fn dispatch<E: NetEnv>(
         10_007 => health::read_replica(shard, context, body).await,
         10_102 => Box::pin(health::describe(shard, context, body)).await,
         10_103 => health::start_scrub(shard, context, body),
+        10_110 => Box::pin(findings::clear(shard, context, body)).await,
         10_104 => Box::pin(restore::list(shard, context, body)).await,
         10_105 => Box::pin(restore::restore(shard, context, body)).await,
         10_106 => Box::pin(restore::clean(shard, context, body)).await,

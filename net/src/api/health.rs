@@ -1,23 +1,27 @@
 //! DescribeHealth and StartScrub for operators, and ReadReplica for other brokers.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
 use engine::ids::{Offset, PartitionIndex, TopicPartition};
 use engine::log::repair::{ReplicaCopy, Unserved};
 
 use super::context::RequestContext;
-use super::releases;
+use super::{findings, releases};
 use crate::broker::shard::{Shard, scrubber};
 use crate::config::topic::lacks_compaction;
 use crate::env::NetEnv;
 use crate::wire::health::{
-    BucketFault, DamagedReplica, DescribeHealthRequest, DescribeHealthResponse, ReadReplicaRequest,
-    ReadReplicaResponse, StartScrubRequest, StartScrubResponse, TierOfTopic,
+    BucketFault, DamagedReplica, DescribeHealthRequest, DescribeHealthResponse, FINDINGS_MAX,
+    ReadReplicaRequest, ReadReplicaResponse, StartScrubRequest, StartScrubResponse, TierOfTopic,
 };
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
+use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
-/// Answers DescribeHealth from memory, so a stalled disk cannot delay it.
+/// How long DescribeHealth waits for the disks, the other shards and the coordinators.
+const EXAMINE_MAX: Duration = Duration::from_secs(1);
+
+/// Answers DescribeHealth. A stalled disk cannot delay it beyond a second.
 pub async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
@@ -26,6 +30,18 @@ pub async fn describe<E: NetEnv>(
     let request = DescribeHealthRequest::decode(&mut body, context.version)?;
     if let Err(error_code) = context.authorize(Operation::Describe, Resource::Cluster) {
         return Ok(context.encode(&DescribeHealthResponse { error_code, ..Default::default() }));
+    }
+    if request.transactions.len() > FINDINGS_MAX {
+        return Err(body.error(DecodeErrorKind::CountTooLarge));
+    }
+    let (options, metadata) = (shard.options(), shard.stores.dirs.metadata.as_ref());
+    let mut own = releases::own(shard.env(), &options.security, metadata);
+    let deadline = shard.env().now().after(EXAMINE_MAX);
+    if request.examines {
+        findings::examine(shard, deadline, &mut own).await;
+    }
+    if !request.transactions.is_empty() {
+        findings::look_up(shard, deadline, &request.transactions, &mut own).await;
     }
     let controllers =
         if request.asks_controllers { releases::of_controllers(shard).await } else { Vec::new() };
@@ -100,7 +116,8 @@ pub async fn describe<E: NetEnv>(
         bucket_faults: faults.chain(uncompacted).collect(),
         tiers: tiers.collect(),
         controllers: controllers.into(),
-        ..releases::own(shard.env(), shard.stores.dirs.metadata.as_ref())
+        wall_ms: shard.env().own_wall().0,
+        ..own
     }))
 }
 

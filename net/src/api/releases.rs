@@ -1,4 +1,4 @@
-//! The release, the clock and the metadata's disk of this node and of the dedicated controllers. Operators may have no way to a controller's listener, so a broker asks.
+//! The release, the clock, the certificates and the metadata's disk of this node and of the dedicated controllers. Operators may have no way to a controller's listener, so a broker asks.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use engine::time::Instant;
 use engine::wait::Turns;
+use security::Security;
 
 use crate::broker::concurrency::together;
 use crate::broker::log_dirs::LogDir;
@@ -13,7 +14,8 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError};
 use crate::wire::health::{
-    DescribeHealthRequest, DescribeHealthResponse, HealthOfDir, ReleaseOfNode,
+    CertificateOfListener, DescribeHealthRequest, DescribeHealthResponse, HealthOfDir,
+    ReleaseOfNode,
 };
 
 /// How long a controller may take to accept a connection, and to answer.
@@ -28,9 +30,19 @@ struct Heard {
     last: RefCell<Option<(Instant, Vec<ReleaseOfNode<'static>>)>>,
 }
 
-/// A response that has only the release and the clock of this node, and the directory of its metadata.
-pub(crate) fn own(env: &impl NetEnv, metadata: Option<&LogDir>) -> DescribeHealthResponse<'static> {
+/// A response that has only the release, the clock and the certificates of this node, and the directory of its metadata.
+pub(crate) fn own(
+    env: &impl NetEnv,
+    security: &Security,
+    metadata: Option<&LogDir>,
+) -> DescribeHealthResponse<'static> {
+    let certificates =
+        security.expiries().into_iter().map(|(listener, seconds)| CertificateOfListener {
+            listener: listener.into(),
+            expires_ms: seconds.saturating_mul(1_000),
+        });
     DescribeHealthResponse {
+        certificates: certificates.collect(),
         version: env!("CARGO_PKG_VERSION").into(),
         commit: crate::metrics::COMMIT.get().copied().unwrap_or_default().into(),
         metadata_dirs: metadata.map(of_dir).into_iter().collect(),
@@ -80,7 +92,8 @@ async fn ask<E: NetEnv>(
     let connector = shard.options().security.to_controllers();
     let mut link = Link::connect(shard.env(), &connector, endpoint, ANSWER_MAX).await?;
     let frame = link.call(&DescribeHealthRequest::default(), 0, ANSWER_MAX).await?;
-    let DescribeHealthResponse { version, commit, metadata_dirs, wall_ms, .. } = frame.decode(0)?;
+    let DescribeHealthResponse { version, commit, metadata_dirs, wall_ms, certificates, .. } =
+        frame.decode(0)?;
     let owned = |text: Cow<'_, str>| Cow::Owned(text.into_owned());
     let dirs = metadata_dirs.iter().map(|dir| HealthOfDir {
         path: owned(dir.path),
@@ -89,6 +102,18 @@ async fn ask<E: NetEnv>(
         probe_us: dir.probe_us,
         ..Default::default()
     });
+    let certificates = certificates.iter().map(|it| CertificateOfListener {
+        listener: owned(it.listener),
+        expires_ms: it.expires_ms,
+    });
+    let certificates = certificates.collect();
     let (version, commit) = (owned(version), owned(commit));
-    Ok(ReleaseOfNode { node_id, version, commit, metadata_dirs: dirs.collect(), wall_ms })
+    Ok(ReleaseOfNode {
+        node_id,
+        version,
+        commit,
+        metadata_dirs: dirs.collect(),
+        wall_ms,
+        certificates,
+    })
 }

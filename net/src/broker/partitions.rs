@@ -1,7 +1,8 @@
 //! The partitions that a shard owns: opened when first needed, configured, closed, removed.
 //!
 //! * [`append`], [`read`] and [`query`] use a partition, and [`retries`] checks duplicates. [`throttle`] slows the reads for a replica that is being rebuilt.
-//! * [`roles`] gives a partition its role, and `lost` decides the fate of a replica that lacks records.
+//! * [`roles`] gives a partition its role, and `lost` decides the fate of a replica that lacks records. `losses` notes those that
+//!   only the metadata shows.
 //! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
 //! * `scrub` looks for damage, and [`repair`] mends it from other replicas. `renewal` rebuilds a whole copy once `proof` has
 //!   found a substitute, and `kept` removes the old files.
@@ -48,6 +49,7 @@ use crate::metrics::survey::Traffic;
 pub mod append;
 pub(super) mod cleaner;
 mod kept;
+mod losses;
 pub(super) mod lost;
 pub mod maintenance;
 pub mod moves;

@@ -9,7 +9,8 @@
 //!   `queries` asks the other shards.
 //! * [`forwarded`] appends for other shards, and `ready_set` tells a consumer or follower which partitions have changed.
 //! * [`isr`] and `decide` talk to the controller. `handover` gives up leaderships that no follower reaches.
-//! * `background` begins the rounds of maintenance, and `scrubber` those of the scrub. [`strays`] removes leftover files, and [`survey`] serves the metrics.
+//! * `background` begins the rounds of maintenance, and `scrubber` those of the scrub. [`strays`] removes leftover files, `audit` finds
+//!   lost records and unused copies for the status, and [`survey`] serves the metrics.
 //! * `steady` keeps the time by which data expires.
 
 use std::any::Any;
@@ -32,6 +33,7 @@ use crate::env::NetEnv;
 use crate::transport::budget::Budget;
 use crate::transport::inbox::Spare;
 
+pub(crate) mod audit;
 pub(crate) mod background;
 pub mod calls;
 pub(crate) mod decide;

@@ -84,7 +84,11 @@ pub(super) async fn answer<E: NetEnv>(
         }
         DescribeHealthRequest::KEY => {
             DescribeHealthRequest::decode(&mut body, context.version)?;
-            Ok(context.encode(&releases::own(env, Some(options.dirs.of_metadata()))))
+            Ok(context.encode(&releases::own(
+                env,
+                &options.security,
+                Some(options.dirs.of_metadata()),
+            )))
         }
         UpdateFeaturesRequest::KEY => features::update(context, body, decide).await,
         UnregisterBrokerRequest::KEY => cluster::unregister(context, body, decide).await,

@@ -1,6 +1,7 @@
 //! The troubles that a broker is healing by itself, for the status and the metrics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -28,9 +29,19 @@ pub struct Health {
     pub awaiting_logs: AtomicU64,
     /// The replicas that were offline when its last scrub began.
     pub unscrubbed: AtomicU64,
+    /// The losses of records that no operator has accepted.
+    pub losses: AtomicU64,
+    /// The directories with records that it neither serves nor removes.
+    pub unused_copies: AtomicU64,
+    unreleased: Mutex<BTreeSet<PathBuf>>,
 }
 
 impl Health {
+    /// The old copies of rebuilt replicas that it cannot remove by itself.
+    pub(crate) fn unreleased(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
+        self.unreleased.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// When it last handed leaderships over.
     pub fn handed_over_at(&self) -> MutexGuard<'_, Option<Timestamp>> {
         self.handed_over_at.lock().unwrap_or_else(PoisonError::into_inner)

@@ -16,6 +16,8 @@ pub struct Survey {
     pub offline: u64,
     /// Partitions that it leads, and that refuse acks=all for too few replicas in sync.
     pub under_min_isr: u64,
+    /// Transactions in the partitions that it leads, which have outlasted every timeout.
+    pub late_transactions: u64,
     /// Its topics, in the order of their ids: the bytes stored, and the traffic.
     pub topics: Vec<(TopicId, u64, Traffic)>,
     /// For each follower, the records that it has not confirmed, over the partitions that this shard leads.

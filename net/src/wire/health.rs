@@ -1,7 +1,8 @@
 //! Ringbolt's own APIs for a cluster that heals itself. Version 0, flexible.
 //!
 //! Brokers call ReadReplica (key 10007), which exists only on peer listeners. Tools call DescribeHealth (10102) and
-//! StartScrub (10103), which earlier releases answer by closing the connection.
+//! StartScrub (10103), which earlier releases answer by closing the connection. A broker has ClearFindings (10110) if its
+//! DescribeHealth says `is_examined`.
 
 use std::borrow::Cow;
 
@@ -9,6 +10,9 @@ use engine::ids::TopicId;
 
 use super::message::message;
 use super::{Array, ErrorCode};
+
+/// Most losses, unused copies or transactions in one message.
+pub const FINDINGS_MAX: usize = 10_000;
 
 message! {
     /// A replica asks another one for the batches of a damaged range.
@@ -56,7 +60,7 @@ message! {
 
     /// Asks a broker for its troubles.
     #[non_exhaustive]
-    pub struct DescribeHealthRequest: request 10_102 -> DescribeHealthResponse<'r>, versions 0..=0, flexible 0;
+    pub struct DescribeHealthRequest<'a>: request 10_102 -> DescribeHealthResponse<'r>, versions 0..=0, flexible 0;
     {
         /// Most damaged replicas to list.
         damaged_max: i32 = 1_000,
@@ -64,6 +68,10 @@ message! {
         asks_controllers: bool,
         /// A topic for which the broker names the shard of each partition.
         placed_topic: TopicId [0.., tag 0],
+        /// Whether the broker also looks for lost records, unused copies and open transactions.
+        examines: bool [0.., tag 1],
+        /// Open transactions that its coordinators are to look up.
+        transactions: Array<'a, TransactionInPartition<'a>> [0.., tag 2],
     }
 
     /// The troubles of one broker. Its counts begin at its start.
@@ -118,8 +126,88 @@ message! {
         produced_bytes: i64 [0.., tag 6] = -1,
         /// The bytes of the batches that it has sent to consumers; -1 before 0.3.
         fetched_bytes: i64 [0.., tag 7] = -1,
+        /// Its own certificates.
+        certificates: Array<'a, CertificateOfListener<'a>> [0.., tag 8],
+        /// Whether it has filled the next four fields. Releases up to 0.3 cannot.
+        is_examined: bool [0.., tag 9],
+        /// Why the next three lists may be incomplete; empty if they are not.
+        unchecked: Cow<'a, str> [0.., tag 10],
+        /// The losses of records that no operator has accepted.
+        losses: Array<'a, LostRecords<'a>> [0.., tag 11],
+        /// The directories with records that it neither serves nor removes.
+        copies: Array<'a, UnusedCopy<'a>> [0.., tag 12],
+        /// The open transactions of the partitions that it leads.
+        open_transactions: Array<'a, TransactionInPartition<'a>> [0.., tag 13],
+        /// The indexes of the request's `transactions` that one of its coordinators will end.
+        known_transactions: Array<'a, i32> [0.., tag 14],
+        /// The partitions of `__transaction_state` in which it has looked them up.
+        coordinators: Array<'a, i32> [0.., tag 15],
+        /// The number of partitions of that topic; -1 if it has looked nothing up.
+        coordinator_count: i32 [0.., tag 16] = -1,
         /// How far its clock has jumped ahead of the time by which its data expires.
         clock_jump_ms: i64 [0.., tag 17],
+    }
+
+    /// The certificate chain that a node uses on one listener.
+    #[non_exhaustive]
+    pub struct CertificateOfListener<'a> {
+        /// The listener's name.
+        listener: Cow<'a, str>,
+        /// The first expiry in the chain, in milliseconds since 1970.
+        expires_ms: i64,
+    }
+
+    /// Records that a partition has lost, or may have lost.
+    #[non_exhaustive]
+    pub struct LostRecords<'a> {
+        /// Its name in ClearFindings.
+        note: Cow<'a, str>,
+        /// The topic's name.
+        topic: Cow<'a, str>,
+        /// The partition.
+        partition: i32,
+        /// The first offset; -1 if unknown.
+        first_offset: i64 = -1,
+        /// The offset behind the last one; -1 if unknown.
+        end_offset: i64 = -1,
+        /// A sentence.
+        why: Cow<'a, str>,
+    }
+
+    /// A directory with records that the broker neither serves nor removes.
+    #[non_exhaustive]
+    pub struct UnusedCopy<'a> {
+        /// Its absolute path.
+        path: Cow<'a, str>,
+        /// Its topic.
+        topic_id: TopicId,
+        /// That topic's name; empty if the cluster has no such topic.
+        topic: Cow<'a, str>,
+        /// The partition.
+        partition: i32,
+        /// `unassigned`, `unknown`, `stray`, `damaged` or `cut`.
+        reason: Cow<'a, str>,
+        /// The first offset; -1 if unknown.
+        first_offset: i64 = -1,
+        /// The offset behind the last one; -1 if unknown.
+        end_offset: i64 = -1,
+        /// The bytes of its files.
+        bytes: i64,
+    }
+
+    /// A transaction that is open in one partition.
+    #[non_exhaustive]
+    pub struct TransactionInPartition<'a> {
+        /// The topic's name.
+        topic: Cow<'a, str>,
+        /// The partition.
+        partition: i32,
+        /// Its producer.
+        producer_id: i64,
+        /// The offset of its first record there.
+        first_offset: i64,
+        /// Whether it has been idle for longer than any coordinator would let it.
+        is_late: bool,
     }
 
     /// The release and the troubles of a dedicated controller.
@@ -135,6 +223,8 @@ message! {
         metadata_dirs: Array<'a, HealthOfDir<'a>> [0.., tag 0],
         /// The time by its machine's own clock; -1 before 0.3.
         wall_ms: i64 [0.., tag 1] = -1,
+        /// Its own certificates.
+        certificates: Array<'a, CertificateOfListener<'a>> [0.., tag 2],
     }
 
     /// A fault of a bucket, or a bad object.
@@ -211,5 +301,27 @@ message! {
     {
         /// The error, if any.
         error_code: ErrorCode,
+    }
+
+    /// Accepts losses of records, and discards unused copies, as one broker's DescribeHealth has named them.
+    #[non_exhaustive]
+    pub struct ClearFindingsRequest<'a>: request 10_110 -> ClearFindingsResponse<'r>, versions 0..=0, flexible 0;
+    {
+        /// The notes of the losses.
+        losses: Array<'a, &'a str>,
+        /// The paths of the copies. One that is no unused copy by now is left alone.
+        copies: Array<'a, &'a str>,
+    }
+
+    /// The outcome. After an error, the request can be repeated.
+    #[non_exhaustive]
+    pub struct ClearFindingsResponse<'a>: response 10_110, versions 0..=0, flexible 0;
+    {
+        /// The error, if any.
+        error_code: ErrorCode,
+        /// Its details.
+        error_message: Option<Cow<'a, str>> [0.., nullable 0..],
+        /// The paths of the copies that were removed.
+        discarded: Array<'a, Cow<'a, str>>,
     }
 }

@@ -91,11 +91,12 @@ static SHAPES: &[(i16, Shape)] = shapes![
     streams_group_describe::StreamsGroupDescribeRequest<'_>,
     links::DescribeLinksRequest,
     links::AlterLinkRequest<'_>,
-    health::DescribeHealthRequest,
+    health::DescribeHealthRequest<'_>,
     health::StartScrubRequest,
     restore::ListStoredTopicsRequest<'_>,
     restore::RestoreTopicRequest<'_>,
     restore::CleanBucketRequest<'_>,
+    health::ClearFindingsRequest<'_>,
 ];
 
 /// The frame with a valid client id; `None` if it has one, or is malformed.

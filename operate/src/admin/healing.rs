@@ -6,12 +6,14 @@ use coordinator::cluster::features::TIER_VERSION;
 use engine::ids::TopicId;
 use net::wire::ErrorCode;
 use net::wire::health::{
-    DescribeHealthRequest, DescribeHealthResponse, HealthOfDir, StartScrubRequest,
+    CertificateOfListener, DescribeHealthRequest, DescribeHealthResponse, HealthOfDir,
+    StartScrubRequest,
 };
 use serde::Serialize;
 
 use super::{
-    Admin, BucketFault, Cluster, Each, Error, Result, TierBytes, To, Topic, TopicPartition, check,
+    Admin, BucketFault, Cluster, Each, Error, Examination, Result, TierBytes, To, Topic,
+    TopicPartition, check,
 };
 
 /// The troubles of one broker. Its counts begin at its start.
@@ -60,6 +62,20 @@ pub struct Healing {
     pub clock_jump_ms: u64,
     /// The dedicated controllers that have answered it, by id. Only the first broker that answers is asked for them.
     pub controllers: BTreeMap<i32, ControllerHealth>,
+    /// Its own certificates. Releases up to 0.3 do not tell.
+    pub certificates: Vec<Certificate>,
+    /// Its lost records, unused copies and open transactions; `None` up to 0.3.
+    pub examination: Option<Examination>,
+}
+
+/// The certificate chain that a node uses on one listener.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Certificate {
+    /// The listener's name.
+    pub listener: String,
+    /// Milliseconds until the first expiry in the chain, by the caller's clock; negative afterwards.
+    pub expires_in_ms: i64,
 }
 
 /// The troubles of a dedicated controller. One before 0.3 tells only its release.
@@ -72,6 +88,8 @@ pub struct ControllerHealth {
     pub metadata_dir: Option<DirProgress>,
     /// How far its machine's clock is ahead of the caller's, in milliseconds.
     pub clock_ahead_ms: Option<i64>,
+    /// Its own certificates. Releases up to 0.3 do not tell.
+    pub certificates: Vec<Certificate>,
 }
 
 /// The release of a node.
@@ -153,10 +171,15 @@ impl Healing {
     pub fn read(response: &DescribeHealthResponse<'_>, now_ms: i64) -> Result<Healing> {
         check(response.error_code, None)?;
         let ahead = |wall_ms: i64| (wall_ms != -1).then(|| wall_ms.saturating_sub(now_ms));
+        let certificate = |it: CertificateOfListener<'_>| Certificate {
+            listener: it.listener.into(),
+            expires_in_ms: it.expires_ms.saturating_sub(now_ms),
+        };
         let controllers = response.controllers.iter().map(|it| {
             let controller = ControllerHealth {
                 metadata_dir: it.metadata_dirs.first().map(|dir| DirProgress::of(&dir)),
                 clock_ahead_ms: ahead(it.wall_ms),
+                certificates: it.certificates.iter().map(certificate).collect(),
                 release: Release { version: it.version.into(), commit: it.commit.into() },
             };
             (it.node_id, controller)
@@ -195,6 +218,8 @@ impl Healing {
             clock_ahead_ms: ahead(response.wall_ms),
             clock_jump_ms: count(response.clock_jump_ms),
             controllers: controllers.collect(),
+            certificates: response.certificates.iter().map(certificate).collect(),
+            examination: Examination::read(response),
         })
     }
 }
@@ -211,6 +236,7 @@ impl Admin {
             let asks_controllers = all.values().all(Result::is_err);
             all.insert(broker.id, self.healing_of(broker.id, asks_controllers));
         }
+        self.find_hanging(&mut all);
         all
     }
 
@@ -256,14 +282,14 @@ impl Admin {
         shards
     }
 
-    fn healing_of(&mut self, id: i32, asks_controllers: bool) -> Result<Healing> {
+    pub(super) fn healing_of(&mut self, id: i32, asks_controllers: bool) -> Result<Healing> {
         // The API came with that feature, and the release before closes the connection.
         if !self.features(To::Broker(id))?.iter().any(|feature| feature.name == TIER_VERSION) {
             let why = "this broker tells no troubles: it is an older release, or not Ringbolt";
             return Err(Error::Refused(ErrorCode::UnsupportedVersion, why.into()));
         }
         let mut request = DescribeHealthRequest::default();
-        request.asks_controllers = asks_controllers;
+        (request.asks_controllers, request.examines) = (asks_controllers, true);
         self.call_extension(To::Broker(id), &request, |response| {
             Healing::read(&response, crate::units::now())
         })

@@ -12,12 +12,14 @@ use crate::units;
 
 mod clocks;
 mod healing;
+mod lasting;
 mod limits;
 mod redundancy;
 mod unchecked;
 
 pub use healing::slower_than;
 pub use limits::ReachedLimit;
+pub(crate) use unchecked::unexamined;
 
 /// Most use of a volume without a warning, in percent.
 pub const USED_PERCENT_MAX: u64 = 85;
@@ -27,8 +29,9 @@ const SILENT_MS_MAX: i64 = 5_000;
 const SKEW_TIMES_MAX: u64 = 4;
 /// Largest partition whose skew does not matter, in bytes.
 const SMALL_BYTES_MAX: u64 = 16 << 20;
-/// The warnings that fail `--check`: with them, the loss of one more node may stop clients, or nobody knows.
-const FAILING_WARNINGS: [&str; 7] = [
+/// The warnings that fail `--check`: with them, the loss of one more node may stop clients, clients will soon
+/// fail, records may be missing, or nobody knows.
+const FAILING_WARNINGS: [&str; 10] = [
     unchecked::UNCHECKED,
     "under-replicated",
     "too-few-replicas",
@@ -36,7 +39,14 @@ const FAILING_WARNINGS: [&str; 7] = [
     "voters-missing",
     "voters-even",
     "dir-slow",
+    "wrong-clock",
+    "certificate-expiring",
+    "records-set-aside",
 ];
+
+/// The command that brings a lost quorum back.
+pub(crate) const START_CONTROLLERS: &str =
+    "systemctl start ringbolt    # on each controller that is down";
 
 /// The state of a cluster, with all topics or one. Parts that the principal may not see are empty.
 #[derive(Clone, Debug, Default)]
@@ -82,7 +92,8 @@ pub struct Finding {
     /// `broker-unreached`, `awaiting-logs`, `shards-unequal`, `replica-damaged`, `bucket-denied`,
     /// `bucket-missing`, `bucket-throttled`, `bucket-unreachable`, `bucket-refusing`, `bucket-read-only`,
     /// `bucket-wrong-clock`, `bucket-ahead`, `bucket-lacks-offsets`, `bucket-not-compacted`,
-    /// `object-missing`, `object-damaged`, `object-archived`, `wrong-clock` or `unchecked`.
+    /// `object-missing`, `object-damaged`, `object-archived`, `wrong-clock`, `records-lost`,
+    /// `hanging-transaction`, `records-set-aside`, `stray-copy`, `certificate-expiring` or `unchecked`.
     pub kind: &'static str,
     /// The incident in `ringbolt help incidents`.
     pub incident: &'static str,
@@ -94,6 +105,8 @@ pub struct Finding {
     pub topic: Option<String>,
     /// The affected partitions of that topic.
     pub partitions: Vec<i32>,
+    /// The command that ends it, if one does. One that is not `ringbolt` is for the node's own machine.
+    pub command: Option<String>,
 }
 
 impl Finding {
@@ -111,6 +124,7 @@ impl Finding {
             broker: None,
             topic: None,
             partitions: Vec::new(),
+            command: None,
         }
     }
 }
@@ -237,6 +251,8 @@ pub fn health_with(snapshot: &Snapshot, healing: &Each<i32, Healing>) -> Vec<Fin
                 " A broker that is cut off may not know the new leaders: ask another one, too.";
         }
     }
+    let lasting = lasting::findings(healing).into_iter();
+    found.extend(lasting.filter(|it| !snapshot.is_of_one_topic || it.topic.is_some()));
     if snapshot.is_of_one_topic {
         let is_asked_for = |name: &String| snapshot.topics.iter().any(|topic| topic.name == *name);
         found.retain(|it| it.topic.as_ref().is_none_or(is_asked_for));
@@ -244,7 +260,8 @@ pub fn health_with(snapshot: &Snapshot, healing: &Each<i32, Healing>) -> Vec<Fin
         found.extend(clocks::findings(healing));
         found.extend(unchecked::findings(snapshot, healing, &found));
     }
-    found.sort_by_key(|finding| finding.severity);
+    // A broker that was down during a large move may have thousands of stray copies.
+    found.sort_by_key(|finding| (finding.severity, finding.kind == "stray-copy"));
     found
 }
 
@@ -254,15 +271,22 @@ pub fn fails_check(found: &[Finding]) -> bool {
     found.iter().any(|it| it.severity == Severity::Critical || FAILING_WARNINGS.contains(&it.kind))
 }
 
+/// Whether the leader has lately heard of most voters. Each item is the silence of one, in milliseconds.
+pub(crate) fn majority_responds(silences: &[Option<i64>]) -> bool {
+    silences.iter().flatten().filter(|ms| **ms <= SILENT_MS_MAX).count() * 2 > silences.len()
+}
+
 fn of_quorum(quorum: &Quorum) -> Vec<Finding> {
     let is_told = quorum.voters.iter().any(|it| it.silent_ms.is_some());
     let silent = quorum
         .voters
         .iter()
         .filter(|it| is_told && it.silent_ms.is_none_or(|ms| ms > SILENT_MS_MAX));
-    if quorum.leader.is_none() || silent.clone().count() * 2 > quorum.voters.len() {
+    let silences = Vec::from_iter(quorum.voters.iter().map(|it| it.silent_ms));
+    if quorum.leader.is_none() || is_told && !majority_responds(&silences) {
         let text = "No controller is active: leaders, topics and settings cannot change.".into();
-        return vec![Finding::new(Severity::Critical, "no-controller", "lost-quorum", text)];
+        let finding = Finding::new(Severity::Critical, "no-controller", "lost-quorum", text);
+        return vec![Finding { command: Some(START_CONTROLLERS.into()), ..finding }];
     }
     if !is_told && quorum.voters.len() > 1 {
         let text = "The active controller has not told which voters respond.".into();

@@ -186,8 +186,12 @@ fn own(line: &str, flags: &[OsString]) -> Part {
     let mut command = Command::new("/proc/self/exe");
     command.args(line.split(' ')).args(flags);
     let outcome = match capture(command) {
-        // A check that has found a danger ends with 1.
-        Ok((is_success, text)) if is_success || text.contains("\nDangers: ") => Ok(text),
+        // A check that has found a danger ends with 1, and so does the status of a quorum without a leader.
+        Ok((is_success, text))
+            if is_success || text.contains("\nDangers: ") || text.starts_with("no leader ") =>
+        {
+            Ok(text)
+        }
         Ok((_, text)) => Err(text),
         Err(error) => Err(error.to_string()),
     };

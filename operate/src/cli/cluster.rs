@@ -14,7 +14,7 @@ pub(super) struct Line {
 enum Verb {
     /// Show brokers, disks and the quorum, and where it hurts.
     Status {
-        /// Exit with 1 if a finding is critical, or a replica or controller is behind
+        /// Exit with 1 if a finding is critical or needs action soon, or something could not be checked
         #[arg(long)]
         check: bool,
     },
@@ -28,6 +28,10 @@ enum Verb {
     Scrub(super::scrub::Scrub),
     /// Delete the objects in the bucket that no living topic needs; shows them first.
     CleanBucket(super::clean_bucket::CleanBucket),
+    /// Delete the copies of partitions that brokers keep and do not serve; shows them first.
+    CleanCopies(super::clear::Clear),
+    /// Acknowledge lost records, so that the status no longer tells of them; shows them first.
+    AcceptLoss(super::clear::Clear),
     #[command(flatten)]
     Steer(super::steer::Verb),
 }
@@ -43,6 +47,8 @@ impl Line {
             Verb::Drain(line) => line.run(connection),
             Verb::Scrub(line) => line.run(connection),
             Verb::CleanBucket(line) => line.run(connection),
+            Verb::CleanCopies(line) => line.clean_copies(connection),
+            Verb::AcceptLoss(line) => line.accept_loss(connection),
         }
     }
 }

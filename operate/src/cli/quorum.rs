@@ -1,14 +1,14 @@
 //! `ringbolt quorum`: shows and changes the metadata quorum. Connects to the controller listeners.
 
 use std::fmt::Write as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use security::Connector;
 use serde_json::json;
 
 use super::settings::Flags;
-use super::{Connection, Outcome, output};
-use crate::admin::{To, check};
+use super::{Connection, Exit, Outcome, output};
+use crate::admin::{START_CONTROLLERS, To, check, majority_responds};
 use net::client::{Client, ClientError};
 use net::wire::ErrorCode;
 use net::wire::describe_quorum::{
@@ -24,6 +24,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 const CHANGE_MAX: Duration = Duration::from_secs(90);
 /// Most attempts to find the leader. They outlast the election after the loss of a node.
 const LEADERS_MAX: usize = 50;
+/// How long the status waits for an election to end.
+const ELECTION_MAX: Duration = Duration::from_secs(3);
 /// Pause before the next try.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -69,6 +71,16 @@ struct View {
 }
 
 impl View {
+    /// Whether this is the view of a leader that most voters still follow. A leader keeps its title when they are gone.
+    fn has_quorum(&self) -> bool {
+        let voters = self.members.iter().filter(|it| it.votes);
+        let leader = voters.clone().find(|it| it.id == self.leader && it.heard >= 0);
+        leader.is_some_and(|leader| {
+            let silences = voters.map(|it| (it.heard >= 0).then(|| leader.heard - it.heard));
+            majority_responds(&Vec::from_iter(silences))
+        })
+    }
+
     /// The node whose view this is. Only a leader knows the log end of others.
     fn responder(&self) -> Option<&Member> {
         let mut known = self.members.iter().filter(|member| member.end >= 0);
@@ -95,6 +107,7 @@ pub(super) struct Line {
 #[derive(clap::Subcommand, Debug)]
 enum Verb {
     /// Show the controllers and their progress: with --config as they see it, with -b as a broker does.
+    /// Without a leader that a majority follows, the exit code is 1.
     Status {
         #[command(flatten)]
         flags: Flags,
@@ -160,7 +173,7 @@ fn status(flags: &Flags, connection: &Connection) -> Outcome {
             brokers_view(connection)
                 .map_err(|failed| format!("{unnamed}\n  A broker cannot tell either: {failed}"))?
         }
-        found => found.and_then(|(way, voters)| Ok(leaders_view(&way, &voters)?))?,
+        found => found.and_then(|(way, voters)| Ok(confirmed_view(&way, &voters)?))?,
     };
     let known = |number: i64| (number >= 0).then_some(number);
     let members = view.members.iter().map(|it| {
@@ -173,7 +186,29 @@ fn status(flags: &Flags, connection: &Connection) -> Outcome {
         "leader": known(view.leader.into()), "term": view.term, "committed": view.committed,
         "members": Vec::from_iter(members),
     });
-    connection.show(&value, show(&view))
+    if view.leader >= 0 {
+        return connection.show(&value, show(&view));
+    }
+    let advice = format!(
+        "No controller that answers has a majority: leaders, topics and settings cannot change.\n\
+         To end it: {START_CONTROLLERS}\nSee `ringbolt help incidents lost-quorum`."
+    );
+    connection.show(&value, format!("{}\n\n{advice}", show(&view)))?;
+    Err(Exit(1).into())
+}
+
+/// The controllers' view. It names a leader only if that one answers, and has a majority.
+fn confirmed_view(way: &Connector, voters: &[String]) -> Result<View, QuorumToolError> {
+    let began = Instant::now();
+    loop {
+        let view = leaders_view(way, voters)?;
+        if view.has_quorum() {
+            return Ok(view);
+        } else if began.elapsed() > ELECTION_MAX {
+            return Ok(View { leader: -1, ..view });
+        }
+        std::thread::sleep(PAUSE);
+    }
 }
 
 fn brokers_view(connection: &Connection) -> Outcome<View> {
@@ -210,15 +245,16 @@ fn leaders_view(way: &Connector, voters: &[String]) -> Result<View, QuorumToolEr
             Ok(view) => {
                 let leads = |member: &&Member| member.id == view.leader && member.votes;
                 let leader = view.members.iter().find(leads);
-                // Only the leader knows the others' progress. A removed voter may not know the
-                // current leader yet.
-                if leader.is_some_and(|leader| leader.heard >= 0) {
+                // Only the leader knows the others' progress. A removed voter, or a leader that is
+                // cut off, may not know the current leader yet.
+                if view.has_quorum() {
                     return Ok(view);
                 }
                 let endpoints = view.members.iter().rev().map(|member| member.endpoint.clone());
                 next.splice(0..0, endpoints.flatten());
                 next.extend(leader.and_then(|leader| leader.endpoint.clone()));
-                let progress = |it: &View| (it.term, it.responder().map(|own| own.end));
+                let progress =
+                    |it: &View| (it.term, it.responder().map(|own| (own.end, own.heard)));
                 seen = seen.filter(|it| progress(it) >= progress(&view)).or(Some(view));
             }
             Err(error) => _ = write!(failed, "{endpoint}: {error}; "),
@@ -315,7 +351,7 @@ fn change(
 /// A table of the members.
 fn show(view: &View) -> String {
     let leader = match view.leader {
-        -1 => "nobody leads".to_owned(),
+        -1 => "no leader".to_owned(),
         id => format!("node {id} leads"),
     };
     let mut text = format!(

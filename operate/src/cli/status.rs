@@ -9,7 +9,7 @@ use super::output::{list, or_dash, progress, table};
 use super::{Connection, Exit, Outcome};
 use crate::admin::{
     Each, Error, Finding, Healing, Severity, Snapshot, TierBytes, fails_check, health_with,
-    slower_than,
+    slower_than, unexamined,
 };
 use crate::units::{bytes, count, duration, plural};
 
@@ -119,6 +119,14 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
             list(untold)
         );
     }
+    let unexamined = unexamined(&healing);
+    if !unexamined.is_empty() {
+        head += &format!(
+            "\nThese brokers cannot look for lost records, unused copies, hanging transactions and \
+             expiring certificates: {}.",
+            list(&unexamined)
+        );
+    }
     let (controllers, controller_table) = controllers(&snapshot, &healing);
     let mut text = vec![
         head,
@@ -142,13 +150,16 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
                 dir_rows,
             ),
         },
-        findings(&found),
+        match found.is_empty() && !unexamined.is_empty() {
+            true => "No problems found in what could be checked.".into(),
+            false => findings(&found),
+        },
     ];
     text.splice(2..2, controller_table);
     let value = json!({
         "id": cluster.id, "topics": topics, "partitions": partitions, "brokers": brokers,
         "quorum": snapshot.quorum, "reassignments": snapshot.reassignments, "findings": found,
-        "tiers": tiers, "controllers": controllers,
+        "tiers": tiers, "controllers": controllers, "unexamined": unexamined,
     });
     connection.show(&value, text.join("\n\n"))?;
     if check && fails_check(&found) { Err(Exit(1).into()) } else { Ok(()) }
@@ -196,10 +207,14 @@ pub(super) fn findings(found: &[Finding]) -> String {
     if found.is_empty() {
         return "No problems found.".into();
     }
-    let mut lines = Vec::from_iter(found.iter().take(FINDINGS_MAX).map(|it| match it.severity {
-        Severity::Critical => format!("CRITICAL  {}", it.text),
-        Severity::Warning => format!("warning   {}", it.text),
-    }));
+    let mut lines = Vec::new();
+    for finding in found.iter().take(FINDINGS_MAX) {
+        lines.push(match finding.severity {
+            Severity::Critical => format!("CRITICAL  {}", finding.text),
+            Severity::Warning => format!("warning   {}", finding.text),
+        });
+        lines.extend(finding.command.as_ref().map(|it| format!("          To end it: {it}")));
+    }
     if found.len() > FINDINGS_MAX {
         lines.push(format!("… and {} more; --format json lists all.", found.len() - FINDINGS_MAX));
     }

@@ -41,7 +41,7 @@ enum Verb {
         #[arg(required_unless_present = "topic", conflicts_with = "topic")]
         id: Option<String>,
         /// Abort a hanging transaction of this topic: one that no coordinator knows
-        #[arg(short, long, requires_all = ["partition", "offset"])]
+        #[arg(short, long, requires_all = ["partition", "offset"], allow_hyphen_values = true)]
         topic: Option<String>,
         /// Its partition
         #[arg(short, long, value_name = "N", requires = "topic")]
@@ -80,8 +80,22 @@ impl Line {
                     )
                     .into());
                 }
+                let brokers = Vec::from_iter(
+                    admin.cluster()?.brokers.iter().filter(|it| !it.fenced).map(|it| it.id),
+                );
+                let doubt = match admin
+                    .are_coordinated(&brokers, &[(open.id.clone(), open.producer_id)])[..]
+                {
+                    [Some(true)] => {
+                        return Err("it does not hang: its coordinator knows it, under a transactional id that this user may not describe".into());
+                    }
+                    [Some(false)] => "",
+                    _ => {
+                        "Not all coordinators have confirmed that it hangs. If one still commits it, it is committed only in part.\n"
+                    }
+                };
                 confirm.ask(format!(
-                    "Abort the transaction of producer {} in {}?",
+                    "{doubt}Abort the transaction of producer {} in {}?",
                     open.producer_id, open.id
                 ))?;
                 admin.abort_hanging(&open)?;

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use super::view::{Page, count, known, note, tile, url};
 use super::{Visit, brokers, groups, runbook};
-use crate::admin::{Finding, LogDir, Result, Severity, TierBytes, health_with};
+use crate::admin::{Finding, LogDir, Result, Severity, TierBytes, health_with, unexamined};
 use crate::units;
 
 /// Most topics with one kind of finding that get a line each.
@@ -26,6 +26,7 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
             .map(|it| it.partitions.len())
             .sum::<usize>()
     };
+    let unexamined = Vec::from_iter(unexamined(&healing).iter().map(i32::to_string));
     let tone = |is_so, tone| if is_so { tone } else { "" };
     let stored =
         snapshot.dirs.values().flatten().flatten().map(LogDir::bytes).reduce(u64::saturating_add);
@@ -47,7 +48,12 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
             .title { h1 { "Overview" } small { "cluster " (snapshot.cluster.id) " · Ringbolt " (crate::version::LONG) } }
             .notes {
                 (findings(&found))
-                @if found.is_empty() {
+                @if !unexamined.is_empty() {
+                    (note("warn", "Not examined.", format!(
+                        "These brokers cannot look for lost records, unused copies, hanging transactions and expiring certificates: {}.",
+                        unexamined.join(", ")
+                    )))
+                } @else if found.is_empty() {
                     (note("ok", "Healthy.", "All brokers serve, all replicas are in sync, and all disks have room."))
                 }
             }
@@ -115,7 +121,10 @@ pub fn findings(found: &[Finding]) -> Markup {
         };
         Some(html! {
             .note.(tone(it)) {
-                span { b { (format!("{:?}", it.severity)) } " " (it.text) (more) }
+                span {
+                    b { (format!("{:?}", it.severity)) } " " (it.text) (more)
+                    @if let Some(command) = &it.command { br; "To end it: " code { (command) } }
+                }
                 a href=(to) { "Details" }
                 a href={ "/runbook#" (it.incident) } { "Runbook: " (runbook::title(it.incident)) }
             }

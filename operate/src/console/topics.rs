@@ -8,7 +8,9 @@ use maud::html;
 
 use super::view::{self, Page, count, known, link, table, tile};
 use super::{Visit, charts, consumers, overview};
-use crate::admin::{Each, OffsetSpec, Result, TierBytes, Topic, TopicPartition, health};
+use crate::admin::{
+    Each, OffsetSpec, Result, TierBytes, Topic, TopicPartition, health, health_with,
+};
 use crate::units;
 
 pub(super) fn list(visit: &mut Visit<'_>) -> Result<Page> {
@@ -65,7 +67,11 @@ fn replication(topic: &Topic) -> usize {
 pub(super) fn partitions(visit: &mut Visit<'_>) -> Result<Page> {
     let (request, name) = (visit.request, visit.request.field("name"));
     let mut snapshot = visit.admin.snapshot(Some(name))?;
-    let (sizes, found) = (snapshot.sizes(), health(&snapshot));
+    let healing = visit.admin.healing(&snapshot.cluster);
+    let (sizes, mut found) = (snapshot.sizes(), health(&snapshot));
+    let of_replicas = health_with(&snapshot, &healing).into_iter();
+    found.extend(of_replicas.filter(|it| it.topic.is_some() && it.broker.is_some()));
+    found.sort_by_key(|it| it.severity);
     let (topic, wanted) = (snapshot.topics.pop().unwrap_or_default(), request.field("q").trim());
     let mut all = Vec::from_iter(topic.ids().into_iter().zip(&topic.partitions));
     all.retain(|it| it.0.partition.to_string().starts_with(wanted));
@@ -83,7 +89,7 @@ pub(super) fn partitions(visit: &mut Visit<'_>) -> Result<Page> {
     let largest = sizes.values().copied().max();
     let is_tiered =
         visit.console.node.metrics.image().topic(name).is_some_and(|it| is_tiered(&it.overrides));
-    let tiers = is_tiered.then(|| visit.admin.healing(&snapshot.cluster));
+    let tiers = is_tiered.then_some(healing);
     let content = html! {
         #live {
             .notes { (overview::findings(&found)) }

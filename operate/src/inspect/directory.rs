@@ -82,7 +82,7 @@ impl Replica {
     /// Whether the broker would serve it: it is not set aside, half moved or half removed.
     pub fn is_in_use(&self) -> bool {
         let suffix = self.dir.extension().and_then(|it| it.to_str());
-        !matches!(suffix, Some("damaged" | "moving" | "discarded"))
+        !matches!(suffix, Some("damaged" | "stray" | "cut" | "tmp" | "moving" | "discarded"))
     }
 }
 

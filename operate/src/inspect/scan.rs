@@ -104,8 +104,14 @@ impl Bounds {
                 is_cut: it.cut,
                 ..Bounds::default()
             },
-            // Compaction writes a checkpoint first, but a segment may have been copied without it.
-            (None, None) if slots.is_empty() && !replica.is_excerpt => Bounds::default(),
+            // Compaction writes a checkpoint first, but a segment may have been copied or cut off without it.
+            (None, None)
+                if slots.is_empty()
+                    && !replica.is_excerpt
+                    && replica.dir.extension().is_none_or(|it| it != "cut") =>
+            {
+                Bounds::default()
+            }
             (None, None) => Bounds { holes_below: u64::MAX, ..Bounds::default() },
         }
     }

@@ -290,7 +290,7 @@ async fn examine(
     let response: DescribeLogDirsResponse<'_> = answer.read()?;
     let dirs = response.results.iter().map(LogDir::read).collect();
     let mut request = DescribeHealthRequest::default();
-    request.asks_controllers = asks_controllers;
+    (request.asks_controllers, request.examines) = (asks_controllers, true);
     let answer = line.call_within(PATIENCE, &request, 0).await?;
     Ok((Ok(dirs), Healing::read(&answer.read()?, client.env.own_wall().0)))
 }

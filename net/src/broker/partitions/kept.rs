@@ -1,9 +1,11 @@
 //! Removes a copy that was set aside, segment by segment, as the rebuilt replica has its records again. So a rebuild
 //! needs room for about one more segment, and no record ever rests on another broker alone.
+//!
+//! A copy that has to stay is left to an operator, as is a stray one.
 
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,7 +15,8 @@ use engine::ids::{Offset, TopicPartition};
 
 use super::Partitions;
 use super::proof::{Progress, Unproven};
-use crate::broker::files::{Kept, Proven, remove_files};
+use super::table::Place;
+use crate::broker::files::{Kept, Proven, discard, remove_files};
 use crate::broker::holdings::Holdings;
 use crate::broker::log_dirs::topic_dir;
 use crate::env::NetEnv;
@@ -34,7 +37,10 @@ struct KeptCopy {
 
 /// The result of one look at a copy.
 enum Outcome {
+    /// The rebuild is under way.
     Waits,
+    /// No rebuild will release it, unless the partition's replicas change.
+    Stuck,
     Removed,
     /// The purge of a deleted topic takes it, or the metadata is older than the copy.
     Unknown,
@@ -55,6 +61,34 @@ impl<E: NetEnv> Partitions<E> {
         });
     }
 
+    /// Whether the partition's own directory is assigned to this broker, is open, or is being removed.
+    pub(crate) fn is_in_use(&self, id: TopicPartition) -> bool {
+        let is_held =
+            matches!(self.places.borrow().get(&id), Some(Place::Open(_) | Place::Opening(..)));
+        is_held || self.stale.has(id) || self.is_assigned(id)
+    }
+
+    /// Removes `dir`, the directory of a partition that is not assigned to this broker. Returns false if it is by now.
+    pub(crate) async fn discard_stray(
+        self: &Rc<Self>,
+        id: TopicPartition,
+        dir: &Path,
+    ) -> io::Result<bool> {
+        let Some(taken) = self.take_out(id, || self.is_assigned(id)).await else {
+            return Ok(false);
+        };
+        let stores = &self.cx.stores;
+        let removed = match stores.place(id).is_some() && stores.of(id).0 == dir {
+            true => self.vacate(id, discard).await,
+            false => discard(self.cx.env(), dir).await,
+        };
+        drop(taken);
+        if self.is_assigned(id) {
+            let _ = self.get(id).await;
+        }
+        removed.map(|()| true)
+    }
+
     async fn release(&self, id: TopicPartition) {
         let (mut copies, mut pause) = (Vec::new(), PAUSES.0);
         let has_news = || self.releasing.borrow().get(&id) == Some(&true);
@@ -69,8 +103,14 @@ impl<E: NetEnv> Partitions<E> {
             for mut copy in std::mem::take(&mut copies) {
                 let (dir, before) =
                     (copy.dir.display().to_string(), copy.holdings.segments().len());
-                let stays = match self.release_copy(id, &mut copy).await {
-                    Ok(Outcome::Waits) => true,
+                let outcome = self.release_copy(id, &mut copy).await;
+                let health = &self.cx.options().metrics.health;
+                match outcome {
+                    Ok(Outcome::Waits | Outcome::Removed) => health.unreleased().remove(&copy.dir),
+                    _ => health.unreleased().insert(copy.dir.clone()),
+                };
+                let stays = match outcome {
+                    Ok(Outcome::Waits | Outcome::Stuck) => true,
                     Ok(Outcome::Unknown) => false,
                     Ok(Outcome::Removed) => {
                         tracing::info!(dir, "an old copy is removed");
@@ -131,9 +171,10 @@ impl<E: NetEnv> Partitions<E> {
         };
         let is_in_sync = known.isr.len() > 1 && known.isr.contains(&me);
         let is_replica = known.replicas.contains(&me);
+        let unsynced = if known.replicas.len() > 1 { Outcome::Waits } else { Outcome::Stuck };
         drop(image);
         if !is_replica && self.prove_for(id, Some(&copy.dir), &mut copy.progress).await.is_err() {
-            return Ok(Outcome::Waits);
+            return Ok(Outcome::Stuck);
         }
         for segment in copy.holdings.segments().into_iter().filter(|_| is_replica) {
             let mut offsets =
@@ -141,7 +182,7 @@ impl<E: NetEnv> Partitions<E> {
             // Only the leader knows which of the newest records were committed.
             if copy.proven.is_none_or(|it| it.end < segment.end) {
                 if !is_in_sync {
-                    return Ok(Outcome::Waits);
+                    return Ok(unsynced);
                 }
                 offsets = copy.holdings.within(env, offsets).await?.unwrap_or_default();
             }
@@ -156,11 +197,11 @@ impl<E: NetEnv> Partitions<E> {
             match has_all.await {
                 Ok(()) => copy.holdings.remove_oldest(env).await?,
                 Err(Unproven::Lacks(offset)) => return Ok(Outcome::Unmatched(offset)),
-                Err(Unproven::Unchecked(_)) => return Ok(Outcome::Waits),
+                Err(Unproven::Unchecked(_)) => return Ok(unsynced),
             }
         }
         if is_replica && !is_in_sync {
-            return Ok(Outcome::Waits);
+            return Ok(unsynced);
         }
         remove_files(env, &copy.dir).await.map(|()| Outcome::Removed)
     }

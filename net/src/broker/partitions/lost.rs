@@ -7,7 +7,8 @@
 //! | none is | the newest records | stays offline until the operator elects another, or removes the inventory |
 //! | there are none | anything | serves the rest |
 //!
-//! If a replica leads without noticing its loss, its followers [report] it.
+//! If a replica leads without noticing its loss, its followers [report] it. Records that are given up get a
+//! [note](Loss) for the status first.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,6 +28,7 @@ use tiering::bucket::{Cause, Fault};
 use crate::broker::context::ShardContext;
 use crate::broker::holdings::Holdings;
 use crate::broker::inventory;
+use crate::broker::storage::losses::{self, Loss};
 use crate::env::NetEnv;
 
 /// A log that may be used.
@@ -128,8 +130,21 @@ async fn on_loss<E: NetEnv>(
     let is_alone =
         topic.partition(id.partition).is_some_and(|it| *it.replicas == [cx.options().me]);
     let may_lose_tail = is_alone || !expected.exists;
+    let frontier = cx.image().cluster().tiers().get(id).map(|tier| tier.frontier());
+    // These notes are saved before the evidence goes. The salvage then tells the exact offsets.
+    let mut provisional = Vec::new();
     match error {
         OpenError::Gone { .. } if is_alone => {
+            let (first, end) = (frontier.unwrap_or(Offset::ZERO), expected.extent.map(|it| it.end));
+            if end.is_none_or(|end| end > first) {
+                provisional.push(Loss {
+                    id,
+                    first: Some(first),
+                    end,
+                    cause: losses::Cause::Emptied,
+                });
+                stores.note_losses(env, &provisional).await;
+            }
             // As in Kafka, a partition without a directory begins at offset 0.
             stores.strike_off(env, id).await?;
             let lost_below = expected.extent.map(|extent| extent.end.value());
@@ -148,8 +163,24 @@ async fn on_loss<E: NetEnv>(
         Err(fault) if fault.cause < Cause::Missing => return Err(io::Error::other(fault).into()),
         found => found.is_ok(),
     };
+    let in_bucket_below = frontier.filter(|_| is_uploaded).unwrap_or(Offset::ZERO);
+    let loss_of = |offsets: &Range<Offset>| {
+        let (first, end) = (offsets.start.max(in_bucket_below), offsets.end);
+        let cause = losses::Cause::Gap;
+        (first < end).then_some(Loss { id, first: Some(first), end: Some(end), cause })
+    };
+    if let OpenError::Incomplete { from, to, .. } = error {
+        provisional.extend(loss_of(&(from..to)));
+        stores.note_losses(env, &provisional).await;
+    }
     let terms = Salvage { extent: expected.extent, may_lose_tail };
     let lost = Log::salvage(env, &dir, id, shared, terms).await?;
+    let exact = Vec::from_iter(lost.iter().filter_map(loss_of));
+    stores.note_losses(env, &exact).await;
+    provisional.retain(|it| !exact.contains(it));
+    if let Err(error) = stores.dirs.losses.remove(env, &stores.paths(), &provisional).await {
+        tracing::warn!(%id, %error, "a loss stays noted twice");
+    }
     for offsets in &lost {
         tracing::error!(topic = %topic.name, partition = %id.partition,
             "the records at offsets {} to {} are lost, and no other replica is complete: \

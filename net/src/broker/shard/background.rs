@@ -26,6 +26,7 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
     }
     if shard.index == 0 {
         super::scrubber::begin(shard);
+        shard.env().spawn(Queue::Background, super::audit::run(shard.clone()));
         shard.partitions().supervise_bucket();
     }
     cleaner::begin(shard.partitions());

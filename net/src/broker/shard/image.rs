@@ -55,6 +55,7 @@ impl<E: NetEnv> Shard<E> {
             let added = delta.replica_changes(me).filter(|it| it.before.is_none()).count();
             self.metadata.added.raise(self.metadata.added.value() + added as u64);
         }
+        self.partitions().note_losses(&delta);
         for replica in delta.replica_changes(me).filter(|replica| self.owns(replica.id)) {
             if let Some(after) = replica.after
                 && replica.before.is_none_or(|it| it.leader != after.leader)

@@ -16,7 +16,7 @@ use crate::env::NetEnv;
 /// Finishes the removals that an earlier run had begun, and removes the empty directories and the inventories of deleted topics.
 /// Runs on shard 0, once in `every`.
 ///
-/// A whole copy stays, and the log names it. The metadata may be an old backup, and that copy the only one.
+/// A whole copy stays, and the log and the status name it. The metadata may be an old backup, and that copy the only one.
 /// In a rebuilt quorum it also gets another name: if a lost move were repeated, it would follow an empty leader.
 pub async fn sweep<E: NetEnv>(shard: Shard<E>, every: Duration) {
     let _ = shard.metadata.image_offset.reach(1).await;

@@ -31,6 +31,7 @@ use engine::{Store, StoreOptions};
 use crate::broker::extents::Extents;
 use crate::broker::files::{discarded, remove_files};
 use crate::broker::inventory;
+use crate::broker::storage::losses::{Loss, Losses};
 use crate::metrics::health::DirHealth;
 
 mod transfer;
@@ -149,6 +150,8 @@ pub struct LogDirs {
     pub lacks: bool,
     /// The `metadata.log.dir`, if the metadata is not in the first of `all`. It is only watched.
     pub(crate) metadata: Option<LogDir>,
+    /// The notes of lost records.
+    pub(crate) losses: Losses,
     /// Partitions whose copy was lost with its directory and is not rebuilt yet.
     missed: AtomicUsize,
     /// Shards that have looked at all of their partitions.
@@ -158,8 +161,8 @@ pub struct LogDirs {
 impl LogDirs {
     /// `all` lists every directory that the broker ever had.
     pub fn new(all: Vec<LogDir>) -> LogDirs {
-        let (missed, looked) = Default::default();
-        LogDirs { all, lacks: false, metadata: None, missed, looked }
+        let (losses, missed, looked) = Default::default();
+        LogDirs { all, lacks: false, metadata: None, losses, missed, looked }
     }
 
     /// The directory that holds the metadata.
@@ -180,7 +183,12 @@ impl LogDirs {
     /// Whether all `shards` have checked their partitions and none is missing. A broker that stops
     /// earlier does not know.
     pub fn is_whole(&self, shards: usize) -> bool {
-        self.looked.load(Ordering::Acquire) == shards && self.missed.load(Ordering::Acquire) == 0
+        self.has_looked(shards) && self.missed.load(Ordering::Acquire) == 0
+    }
+
+    /// Whether all `shards` have opened the partitions that they had at the start, or found out why they cannot.
+    pub(crate) fn has_looked(&self, shards: usize) -> bool {
+        self.looked.load(Ordering::Acquire) == shards
     }
 }
 
@@ -266,6 +274,19 @@ impl<E: Env> Stores<E> {
     /// The directories that can be used.
     pub fn usable(&self) -> impl Iterator<Item = (&Path, &Shared<E>)> {
         self.working().map(|(at, store)| (&*self.dirs.all[at].path, store.shared()))
+    }
+
+    /// The paths of the directories that can be used.
+    pub fn paths(&self) -> Vec<&Path> {
+        self.usable().map(|(path, _)| path).collect()
+    }
+
+    /// Notes lost records for the status, and saves all notes that are only in memory.
+    pub async fn note_losses(&self, env: &E, losses: &[Loss]) {
+        losses.iter().for_each(|loss| self.dirs.losses.add(*loss));
+        if let Some(data) = self.paths().first() {
+            self.dirs.losses.save(env, data).await;
+        }
     }
 
     /// The journals that work.

@@ -31,7 +31,9 @@ pub(super) fn findings(all: &Each<i32, Healing>) -> Vec<Finding> {
         let side = if ahead > median { "ahead of" } else { "behind" };
         let text = format!("{role} {id}: its clock is {apart} {side} {others}.");
         let finding = Finding::new(Severity::Warning, "wrong-clock", "wrong-clock", text);
-        Finding { broker: Some(id).filter(|_| role == "Broker"), ..finding }
+        let command =
+            Some("timedatectl set-ntp true    # on the machine whose clock is wrong".into());
+        Finding { broker: Some(id).filter(|_| role == "Broker"), command, ..finding }
     };
     clocks.into_iter().map(of).chain(jumps(all)).collect()
 }
@@ -80,4 +82,6 @@ fn a_clock_is_wrong_beside_most_others() {
     assert_eq!(wrong(&[3_600, 3_601, 3_600]), [0; 0], "the machine that asks is the wrong one");
     assert_eq!(wrong(&[3_600, 0, 3_600]), [1, 3]);
     assert_eq!(wrong(&[-60]), [1]);
+    let late = Healing { clock_ahead_ms: Some(-60_000), ..Healing::default() };
+    assert!(super::fails_check(&findings(&[(1, Ok(late))].into())));
 }

@@ -1,6 +1,7 @@
 //! Names what the status could not check. A user with few rights gets shorter answers, often without an error.
 //!
-//! A broker that lacks an API, like Apache Kafka or an earlier release, has no such finding: nobody can check more there.
+//! A broker that lacks an API, like Apache Kafka or an earlier release, has no such finding: nobody can check more there. It is
+//! named as [`unexamined`].
 
 use std::collections::BTreeSet;
 
@@ -21,6 +22,15 @@ pub(super) fn unlisted<'a>(
     let listed = BTreeSet::from_iter(topics.iter().map(|it| it.name.as_str()));
     let replicas = dirs.values().flatten().flatten().flat_map(|dir| &dir.replicas);
     replicas.map(|it| it.id.topic.as_str()).filter(|name| !listed.contains(name)).collect()
+}
+
+/// The brokers that cannot look for lost records, unused copies, hanging transactions and expiring certificates.
+pub(crate) fn unexamined(healing: &Each<i32, Healing>) -> Vec<i32> {
+    let unable = healing.iter().filter(|(_, told)| match told {
+        Ok(it) => it.examination.is_none(),
+        Err(error) => error.code() == Some(ErrorCode::UnsupportedVersion),
+    });
+    unable.map(|(id, _)| *id).collect()
 }
 
 /// `found` has the other findings. A node that one of them reports as unreachable needs no second one.

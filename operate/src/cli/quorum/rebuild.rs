@@ -66,7 +66,7 @@ impl Rebuild {
                 "Node {me} is the only voter now. Its former log is kept in {}.\n\
                  Start all nodes, the lost controllers without their `metadata` directories. A partition waits for its brokers.\n\
                  Then give the controllers their votes: ringbolt quorum add HOST:PORT HOST:PORT\n\
-                 Then look for directories named *.stray on each broker: they may have the only copy of some records.",
+                 Then `ringbolt cluster status` names the directories that may have the only copy of some records.",
                 copy.display()
             ))
         })?

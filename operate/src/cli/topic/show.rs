@@ -80,7 +80,10 @@ pub(super) fn one(connection: &Connection, admin: &mut Admin, name: &str) -> Out
         (health_with(&snapshot, &healing), TierBytes::sum(&healing, Some(name)));
     let tier_line = tiers.map(|it| status::tiers(it, &snapshot, &healing));
     found.retain(|it| {
-        it.broker.is_none_or(|id| topic.partitions.iter().any(|it| it.replicas.contains(&id)))
+        it.topic.is_some()
+            || it
+                .broker
+                .is_none_or(|id| topic.partitions.iter().any(|it| it.replicas.contains(&id)))
     });
     // A broker that has just failed to answer is not asked again.
     let mut answering = topic.clone();

@@ -63,7 +63,7 @@ pub const ACCESS: &[Metric] = &[
             minutes: 10,
             is_critical: false,
             summary: "The certificate of <listener> on <instance> has less than 14 days left. Replace its file.",
-            incident: None,
+            incident: Some("expiring-certificate"),
         }],
         ..PLAIN
     },

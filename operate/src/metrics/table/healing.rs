@@ -7,7 +7,7 @@ use coordinator::controller::DirState;
 use crate::metrics::row::Panel::{Graph, Trouble};
 use crate::metrics::row::{Alert, Metric, PLAIN};
 
-/// Sick disks, damaged data, and brokers that are cut off.
+/// Sick disks, damaged or lost data, hanging transactions, wrong clocks, and brokers that are cut off.
 pub const HEALING: &[Metric] = &[
     Metric {
         name: "ringbolt_log_dir_stalled",
@@ -97,6 +97,62 @@ pub const HEALING: &[Metric] = &[
             is_critical: true,
             summary: "<instance> has damaged data that no other replica has repaired.",
             incident: Some("damaged-data"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_record_losses",
+        help: "Losses of records on this broker that no operator has accepted.",
+        read: |node, out| out.one(node.metrics.health.losses.load(Relaxed)),
+        alerts: &[Alert {
+            name: "RecordsLost",
+            query: "@ > 0",
+            minutes: 0,
+            is_critical: true,
+            summary: "Partitions on <instance> have lost acknowledged records, or may have.",
+            incident: Some("lost-records"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_unused_copies",
+        help: "Directories with records that this broker neither serves nor removes.",
+        read: |node, out| out.one(node.metrics.health.unused_copies.load(Relaxed)),
+        alerts: &[Alert {
+            name: "UnusedCopies",
+            query: "@ > 0",
+            minutes: 5,
+            is_critical: false,
+            summary: "<instance> keeps copies of partitions that it does not serve.",
+            incident: Some("unused-copy"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_transactions_late",
+        help: "Open transactions in led partitions that have been idle for five minutes longer than transaction.max.timeout.ms.",
+        read: |node, out| out.known(node.surveyed(|it| it.late_transactions)),
+        alerts: &[Alert {
+            name: "TransactionHangs",
+            query: "@ > 0",
+            minutes: 2,
+            is_critical: true,
+            summary: "A transaction on <instance> does not end, and stops the readers of committed records.",
+            incident: Some("hanging-transaction"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_clock_timestamp_seconds",
+        help: "The time by the clock of this node's machine, in seconds since 1970.",
+        read: |_, out| out.one((crate::units::now() / 1_000) as f64),
+        alerts: &[Alert {
+            name: "ClockWrong",
+            query: "abs(@ - timestamp(@)) > 30",
+            minutes: 5,
+            is_critical: false,
+            summary: "The clock of <instance> is more than 30 s away from that of Prometheus.",
+            incident: Some("wrong-clock"),
         }],
         ..PLAIN
     },
