@@ -138,6 +138,7 @@ def brokers_apart(settings: dict[str, Any]) -> Cluster:
         node.settings["controller.quorum.voters"] = f"1@{cluster[1].controller}"
         node.settings |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{node.address},REPLICATION://{node.peer}"}
     cluster[1].settings |= {"process.roles": "controller", "listeners": f"CONTROLLER://{cluster[1].controller}"}
+    cluster[1].settings["super.users"] = "User:ANONYMOUS"
     del cluster[1].settings["inter.broker.listener.name"]
     cluster.env["RINGBOLT_BOOTSTRAP_SERVER"] = cluster.bootstrap = f"{cluster[2].address},{cluster[3].address}"
     return cluster

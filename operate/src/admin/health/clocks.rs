@@ -53,7 +53,11 @@ fn jumps(all: &Each<i32, Healing>) -> Vec<Finding> {
              that. Set the clock right, or confirm it by removing clock.state from its log directory."
         );
         let finding = Finding::new(Severity::Warning, "wrong-clock", "wrong-clock", text);
-        Finding { broker: Some(id), ..finding }
+        let command = healing.dirs.first().map(|dir| {
+            let path = dir.path.replace('\'', r"'\''");
+            format!("rm '{path}/clock.state'    # on its machine, only if the new time is right")
+        });
+        Finding { broker: Some(id), command, ..finding }
     };
     jumped.into_iter().map(of).collect()
 }
