@@ -133,7 +133,8 @@ def trial_certificate() -> None:
 
 def brokers_apart(settings: dict[str, Any]) -> Cluster:
     """The controller 1, and the brokers 2 and 3."""
-    cluster = Cluster(3, settings | {"offsets.topic.replication.factor": 2})
+    cluster = Cluster(3, settings | {"offsets.topic.replication.factor": 2, "authorizer.class.name": "StandardAuthorizer",
+                                     "allow.everyone.if.no.acl.found": "true"})
     for node in cluster:
         node.settings["controller.quorum.voters"] = f"1@{cluster[1].controller}"
         node.settings |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{node.address},REPLICATION://{node.peer}"}
@@ -181,13 +182,23 @@ def trial_replicas() -> None:
         until(lambda: "elected" in cluster.run("cluster", "elect", "--unclean", "--yes"), "an election")
         one = finding(cluster, "records-lost")
         assert "from offset 4500 on may be lost" in one["text"], one
-        ok("an unclean election is a loss")
+        cluster[2].start()
+        assert "offsets 4500 to 4500" in finding(cluster, "records-set-aside")["text"]
+        ok("an unclean election is a loss, and the records that the former leader cuts off are named")
+
+        cluster.run("acl", "add", "--user", "ANONYMOUS", "--cluster", "-o", "all")
+        cluster.run("acl", "add", "--user", "ANONYMOUS", "--cluster", "-o", "alter", "--deny")
+        for node in cluster[2], cluster[3]:
+            until(lambda: "alter" in run("acl", "list", "-b", node.address).lower(), "the denial")  # noqa: B023
+        for command in "accept-loss", "clean-copies":
+            assert "CLUSTER_AUTHORIZATION_FAILED" in cluster.run("cluster", command, "--yes", code=1)
+        assert {"records-lost", "records-set-aside"} <= kinds(cluster)
+        ok("ending them needs Alter on the cluster")
 
 
 def trial_transactions() -> None:
     with brokers_apart({"transaction.state.log.num.partitions": 1, "transaction.state.log.replication.factor": 1,
-                        "transaction.state.log.min.isr": 1, "authorizer.class.name": "StandardAuthorizer",
-                        "allow.everyone.if.no.acl.found": "true"}) as cluster:
+                        "transaction.state.log.min.isr": 1}) as cluster:
         fill(cluster, "hits", "2")
         writer = m.producer(cluster.bootstrap, {"transactional.id": "writer", "transaction.timeout.ms": 600_000})
         writer.init_transactions(60)
