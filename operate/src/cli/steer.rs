@@ -131,7 +131,7 @@ fn features(admin: &mut Admin) -> Outcome<Vec<Feature>> {
     Ok(shared)
 }
 
-/// What changes by itself once `defaults.version` is finalized.
+/// The behaviour that changes once `defaults.version` is finalized.
 const NEW_DEFAULTS: [&str; 4] = [
     "Unless default.replication.factor is set, a new topic has one replica for each broker, up to three. \
      Existing topics keep their replicas.",
