@@ -26,6 +26,7 @@ mod file;
 mod line;
 mod paced;
 mod pacer;
+pub mod permissions;
 mod pools;
 mod processors;
 mod ring;
@@ -319,7 +320,7 @@ impl Env for RealEnv {
     }
 
     async fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.on_path(path, fs::create_dir_all).await
+        self.on_path(path, |path| permissions::create_dir(&path)).await
     }
 
     async fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {

@@ -1,11 +1,19 @@
 //! A directory as a bucket: each object is a file.
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 
+use engine::env::real::permissions::{self, DIR_MODE, FILE_MODE};
+
 use super::{Answer, Blocking, Cause, Fault, LISTED_MAX, Operation};
+
+/// The directories in the root of a bucket without a prefix; see [`crate::keys`].
+const TOP_DIRS: [&str; 6] = ["check", "data", "groups", "meta", "restored", "seals"];
+/// The modes of directories and files in a root that the accounts of several brokers share through its group.
+const SHARED_MODES: (u32, u32) = (0o770, 0o660);
 
 /// The root. It is never created: it may be a mount that is missing.
 #[derive(Debug)]
@@ -53,12 +61,29 @@ impl Directory {
         let path = self.path(key)?;
         // Listings have it, so that one which a crash has left is swept like any orphan.
         let unfinished = self.path(&format!("{key}-unfinished"))?;
-        self.parents(&path).next().map_or(Ok(()), fs::create_dir_all)?;
-        let mut file = File::create(&unfinished)?;
+        self.restrict(key);
+        let (dir_mode, file_mode) =
+            if permissions::is_shared(&self.0)? { SHARED_MODES } else { (DIR_MODE, FILE_MODE) };
+        if let Some(parent) = self.parents(&path).next() {
+            DirBuilder::new().recursive(true).mode(dir_mode).create(parent)?;
+        }
+        let mut options = File::options();
+        let mut file =
+            options.write(true).create(true).truncate(true).mode(file_mode).open(&unfinished)?;
         file.write_all(bytes)?;
         file.sync_data()?;
         fs::rename(&unfinished, &path)?;
         self.parents(&path).try_for_each(|dir| File::open(dir)?.sync_all())
+    }
+
+    /// Closes the objects that a release before 0.4 has left open to all users, under the prefix of `key`.
+    fn restrict(&self, key: &str) {
+        let Some((top, _)) = key.split_once('/') else { return };
+        let dirs = if TOP_DIRS.contains(&top) { &TOP_DIRS[..] } else { &[top] };
+        for dir in dirs {
+            // Only its owner can, who may be another broker.
+            _ = permissions::restrict(&self.0.join(dir));
+        }
     }
 
     fn get(&self, key: &str, range: Option<Range<u64>>) -> io::Result<Answer> {
@@ -146,4 +171,24 @@ fn a_directory_lists_in_pages_and_keeps_keys_inside() {
         [Cause::Missing, Cause::Refused, Cause::Refused]
     );
     assert_eq!(cause(&Directory(root.path().join("none")), "b"), Cause::NoBucket);
+}
+
+#[test]
+fn objects_are_closed_to_other_users_also_those_of_an_older_release() {
+    use std::os::unix::fs::PermissionsExt;
+    let root = tempfile::tempdir().unwrap();
+    let open = |name: &str| {
+        fs::create_dir_all(root.path().join(name)).unwrap();
+        fs::set_permissions(root.path().join(name), fs::Permissions::from_mode(0o755)).unwrap();
+    };
+    ["", "data", "prefix", "foreign"].into_iter().for_each(open);
+    let store = Directory(root.path().into());
+    store.put("check/c/1.alive", b"x").unwrap();
+    store.put("prefix/data/1.log", b"x").unwrap();
+    let mode = |name| root.path().join(name).metadata().unwrap().permissions().mode() & 0o777;
+    assert_eq!(
+        ["data", "prefix", "check/c", "check/c/1.alive"].map(mode),
+        [0o700, 0o700, 0o700, 0o600]
+    );
+    assert_eq!(["", "foreign"].map(mode), [0o755; 2]);
 }

@@ -7,6 +7,7 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::{Deref, Range};
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use nix::errno::Errno;
@@ -16,10 +17,12 @@ use nix::fcntl::{
 use nix::libc;
 use nix::unistd::{SysconfVar, sysconf};
 
+use super::permissions::FILE_MODE;
 use crate::env::{BLOCK_ALIGN, Open};
 
 pub(super) fn open(path: &Path, how: Open) -> io::Result<File> {
     let mut options = OpenOptions::new();
+    options.mode(FILE_MODE);
     let file =
         options.read(true).write(how != Open::Read).create_new(how == Open::Create).open(path)?;
     if how == Open::Direct {
