@@ -64,7 +64,8 @@ pub fn scram(bytes: &[u8]) -> bool {
 
 /// Messages of OAUTHBEARER, one in each line; or claims; or a JWKS.
 pub fn jwt(bytes: &[u8]) -> bool {
-    let all = [("sasl.oauthbearer.jwks.endpoint.url".into(), "file:".into())].into();
+    let all = [("jwks.endpoint.url", "file:"), ("allow.unverified.issuer", "true")];
+    let all = all.map(|(name, text)| (format!("sasl.oauthbearer.{name}"), text.into())).into();
     let scope = Scope::of(&all, None);
     let settings = Entry::find(&scope, Mechanism::OauthBearer)
         .and_then(|jaas| OauthSettings::parse(&scope, &jaas))

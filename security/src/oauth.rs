@@ -24,7 +24,7 @@ pub struct OauthSettings {
     pub url: String,
     /// A token must name one of these audiences. Without any, it must name none, as in Kafka.
     pub audiences: Vec<String>,
-    /// The issuer that a token must name.
+    /// The issuer that a token must name; `None` only with `allow.unverified.issuer`.
     pub issuer: Option<String>,
     scopes: Vec<String>,
     scope_claim: String,
@@ -37,6 +37,7 @@ pub struct OauthSettings {
 impl OauthSettings {
     pub(crate) fn parse(scope: &Scope<'_>, jaas: &Entry) -> Result<OauthSettings, Wrong> {
         const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+        const ANY_ISSUER: &str = "sasl.oauthbearer.allow.unverified.issuer";
         let text = |name| scope.text(&format!("sasl.oauthbearer.{name}"));
         let number = |name| scope.number(&format!("sasl.oauthbearer.{name}"));
         let list = |name| items(text(name).unwrap_or("")).map(String::from).collect();
@@ -46,10 +47,17 @@ impl OauthSettings {
         if jaas.options.keys().any(|name| name.starts_with("unsecuredValidator")) {
             return Err(jaas.wrong("write the unsecuredValidator options as sasl.oauthbearer.*"));
         }
+        let issuer = text("expected.issuer").map(String::from);
+        let allows_any = scope.choice(ANY_ISSUER, &[("true", true), ("false", false)])?;
+        if issuer.is_none() && allows_any != Some(true) {
+            let why = "OAUTHBEARER needs it, because a provider may sign the tokens of all its tenants with the \
+                       same keys; set it to the claim iss of your tokens";
+            return Err(scope.wrong("sasl.oauthbearer.expected.issuer", why));
+        }
         Ok(OauthSettings {
             url: endpoint.url.clone(),
             audiences: list("expected.audience"),
-            issuer: text("expected.issuer").map(String::from),
+            issuer,
             scopes: list("required.scope"),
             scope_claim: text("scope.claim.name").unwrap_or("scope").into(),
             sub_claim: text("sub.claim.name").unwrap_or("sub").into(),

@@ -64,6 +64,7 @@ fn signature_and_claims_are_checked() {
         ("exp", Value::Null, "lacks exp"),
         ("nbf", json!(81), "not valid yet"),
         ("iss", Value::Null, "issuer"),
+        ("iss", json!("another tenant"), "issuer"),
         ("aud", json!("ab"), "audience"),
         ("aud", Value::Null, "audience"),
         ("scope", json!(["ss"]), "lacks the scope s"),
@@ -79,6 +80,8 @@ fn signature_and_claims_are_checked() {
     node.reload(Instant::now());
     refused(with("", Value::Null), "no key");
     refused(server("", ""), "unsigned tokens");
+    refused(server(&address, "sasl.oauthbearer.expected.audience=a"), "the claim iss");
+    server(&address, "sasl.oauthbearer.allow.unverified.issuer=true").unwrap();
 }
 
 #[test]
@@ -113,8 +116,8 @@ fn an_unknown_key_brings_the_fetch_forward_and_an_outage_keeps_the_keys() {
             stream.write_all(response.as_bytes()).unwrap();
         }
     });
-    let trust =
-        "sasl.jaas.config=OAuthBearerLoginModule required ssl.truststore.location='~ca.pem';";
+    let trust = "sasl.jaas.config=OAuthBearerLoginModule required ssl.truststore.location='~ca.pem'; | \
+         sasl.oauthbearer.allow.unverified.issuer=true";
     let (node, start) = (server(&url, trust).unwrap(), Instant::now());
     for now in [start, start + jwks::RETRY_AFTER] {
         refused(log_in(&node, JWT), "no key");

@@ -107,7 +107,8 @@ fn a_broker_logs_in_at_a_listener_that_it_does_not_have() {
 #[test]
 fn the_documented_defaults_are_the_real_ones() {
     let text = "listeners=SASL_SSL://h:1\nssl.keystore.location=k\n\
-                sasl.enabled.mechanisms=OAUTHBEARER\nsasl.oauthbearer.jwks.endpoint.url=file:j";
+                sasl.enabled.mechanisms=OAUTHBEARER\nsasl.oauthbearer.jwks.endpoint.url=file:j\n\
+                sasl.oauthbearer.expected.issuer=i";
     let defaults: String = rows().map(|row| format!("{}={}\n", row.name, row.default)).collect();
     assert_eq!(read(&(defaults + text), &[]).unwrap().config, read(text, &[]).unwrap().config);
 }
