@@ -59,8 +59,6 @@ const ICON: &str = "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 18 18' 
 pub struct Console {
     node: Arc<Node>,
     may_write: bool,
-    /// The names by which a browser may call this node.
-    hosts: Vec<String>,
     started: Instant,
     traffic: Arc<Mutex<traffic::Traffic>>,
     cluster_traffic: Arc<Mutex<cluster_traffic::ClusterTraffic>>,
@@ -86,15 +84,10 @@ impl Console {
     /// The console for a listener on `address`; `None`: it is off.
     pub fn new(node: &Arc<Node>, address: SocketAddr) -> Option<Console> {
         let mode = access::mode(&node.config, address.ip().is_loopback());
-        let mut hosts = vec!["localhost".to_owned()];
-        hosts.extend(node.config.admin.listener.iter().map(|it| it.0.clone()));
-        hosts.extend(node.config.advertised.iter().map(|it| it.host.clone()));
-        hosts.extend(nix::unistd::gethostname().ok().and_then(|it| it.into_string().ok()));
         let started = Instant::now();
         (mode != Mode::Off).then(|| Console {
             node: node.clone(),
             may_write: mode == Mode::Write,
-            hosts,
             started,
             traffic: traffic::record(node, started),
             cluster_traffic: cluster_traffic::record(node, started),
@@ -113,11 +106,6 @@ impl Console {
     }
 
     fn route(&self, request: &Request) -> Result<Response> {
-        if !access::is_own_host(request, &self.hosts) {
-            let advice = "Call this node by its IP address, or by its name in admin.listener or \
-                          advertised.listeners. A proxy must send one of those as Host.";
-            return Ok(Response::text(421, advice));
-        }
         if request.field("name").len() > NAME_BYTES_MAX {
             return Ok(Response::text(400, "No group or topic has so long a name."));
         }
@@ -232,7 +220,8 @@ impl Console {
                 ErrorCode::ClusterAuthorizationFailed,
                 "This cluster wants a certificate or a token, and the console does not lend out the \
                  node's. Add a listener with SCRAM or PLAIN, so that visitors log in. Or set \
-                 `admin.client.config` to a client's properties file, whose rights every visitor then has"
+                 `admin.console` to read or write, and `admin.client.config` to a client's properties file, \
+                 whose rights every visitor then has without a login"
                     .into(),
             )),
         }

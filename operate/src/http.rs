@@ -12,11 +12,13 @@ use std::sync::Arc;
 use nix::sys::socket::{Backlog, listen};
 use security::Acceptor;
 
+mod hosts;
 mod limits;
 mod message;
 pub mod routes;
 mod server;
 
+pub use hosts::Hosts;
 pub use message::{Request, Response};
 
 /// Serves on `address` until the process ends. Returns the bound address, with the actual port.

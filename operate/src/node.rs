@@ -6,7 +6,7 @@ use net::config::admin::HTTPS_LISTENER;
 use net::process::{self, Node, Stopped, Supervisor, checks};
 
 use crate::console::Console;
-use crate::http::{self, routes};
+use crate::http::{self, Hosts, routes};
 
 /// Starts them, and tells the init system how far the node is.
 pub struct Operated;
@@ -17,13 +17,14 @@ impl Supervisor for Operated {
         let Some((host, port)) = &node.config.admin.listener else { return Ok(Vec::new()) };
         let address = process::resolve(host, *port)?;
         let (node, console) = (node.clone(), Console::new(node, address));
+        let hosts = Hosts::new(&node.config, address);
         let has_console = console.is_some();
         let (scheme, acceptor) = match node.config.admin.has_tls {
             true => ("https", node.security.acceptor(HTTPS_LISTENER)),
             false => ("http", Arc::default()),
         };
         let served = http::serve_with(address, acceptor, move |it| {
-            routes::answer(&node, console.as_ref(), it)
+            routes::answer(&node, &hosts, console.as_ref(), it)
         });
         let served = served.map_err(|error| checks::port(address, error))?;
         let console = has_console.then(|| format!("console at {scheme}://{served}/"));

@@ -182,7 +182,7 @@ impl Report {
         let anybody = |who| format!("Anybody who opens the console {does}, as {who}.");
         match Identity::of(config) {
             Identity::Missing => {
-                return self.say("The console shows nothing without admin.client.config.");
+                return self.say("The console shows nothing, because a visitor cannot log in.");
             }
             Identity::Visitor(_) => self.say(&format!(
                 "A visitor of the console {does}, with their own password and ACLs."
@@ -368,7 +368,12 @@ mod tests {
             ("admin.listener=:4\nadmin.console=read", 0, "shows nothing"),
             ("admin.listener=:4\nadmin.console=read\nadmin.client.config=f", 2, "is plain HTTP"),
             ("admin.listener=https://:4\nadmin.console=read\nadmin.client.config=f", 1, "HTTPS on"),
-            ("admin.listener=[::1]:4\nadmin.client.config=f", 0, "resets groups, as the client"),
+            ("admin.listener=[::1]:4\nadmin.client.config=f", 0, "shows nothing"),
+            (
+                "admin.listener=[::1]:4\nadmin.client.config=f\nadmin.console=write",
+                0,
+                "groups, as the client",
+            ),
         ] {
             let report = check(flaw, YEAR_2040);
             assert!(report.dangers == dangers && report.text.contains(expected), "{}", report.text);

@@ -3,8 +3,6 @@
 //! The console never uses the node's own identity, which is a super user. It talks to a listener for
 //! clients, so the cluster checks logins and ACLs as for any client.
 
-use std::net::IpAddr;
-
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use net::config::BrokerConfig;
@@ -30,7 +28,7 @@ pub fn mode(config: &BrokerConfig, is_loopback: bool) -> Mode {
 pub enum Identity {
     /// Each visitor logs in to this listener with their own password.
     Visitor(usize),
-    /// All visitors share the client of `admin.client.config`.
+    /// All visitors share the client of `admin.client.config`. Only a console that was asked for lends it.
     Configured,
     /// No listener for clients asks for an identity.
     Anonymous(usize),
@@ -39,7 +37,8 @@ pub enum Identity {
 }
 
 impl Identity {
-    /// Passwords come first: a client that is configured for the balancer must not open the console.
+    /// A client that is configured for the metrics, the balancer or links must not open the console: passwords come
+    /// first, and `admin.console=auto` never uses it.
     pub fn of(config: &BrokerConfig) -> Identity {
         let peers = config.cluster.as_ref().map(|cluster| &cluster.peer_listener);
         // A sole listener is also that of the clients.
@@ -52,7 +51,9 @@ impl Identity {
         let is_open = |it| asks(it) == ClientAuth::None && !it.protocol.has_sasl();
         match (clients.iter().find(|it| by_password(&it.1)), clients.first()) {
             (Some((at, _)), _) => Identity::Visitor(*at),
-            _ if config.admin.client.is_some() => Identity::Configured,
+            _ if config.admin.client.is_some() && config.admin.console != Mode::Auto => {
+                Identity::Configured
+            }
             (_, Some((at, _))) if clients.iter().all(|it| is_open(&it.1)) => {
                 Identity::Anonymous(*at)
             }
@@ -86,15 +87,6 @@ pub(super) fn logins(request: &Request, inbound: &Inbound) -> Option<Vec<Login>>
     Some(mechanisms(inbound).map(login).collect())
 }
 
-/// Stops DNS rebinding: the browser must have called this node by an address or by one of `names`.
-pub(super) fn is_own_host(request: &Request, names: &[String]) -> bool {
-    let host = request.header("host").unwrap_or_default();
-    let name =
-        host.rsplit_once(':').filter(|it| it.1.parse::<u16>().is_ok()).map_or(host, |it| it.0);
-    name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || !name.is_empty() && names.iter().any(|own| own.eq_ignore_ascii_case(name))
-}
-
 /// Stops forged forms (CSRF). No page can set these headers, and a browser sends one with each POST.
 pub(super) fn is_same_origin(request: &Request) -> bool {
     let origin = request.header("origin").and_then(|it| it.split_once("://"));
@@ -118,7 +110,13 @@ mod tests {
             ("A:PLAINTEXT,B:SASL_SSL", file, Identity::Visitor(2)),
             ("A:PLAINTEXT,B:SSL", &format!("{cert}=requested"), Identity::Missing),
             ("A:SSL,B:SASL_SSL", &format!("{cert}=required"), Identity::Missing),
-            ("A:SSL,B:SSL", &format!("{cert}=required\n{file}"), Identity::Configured),
+            ("A:SSL,B:SSL", &format!("{cert}=required\n{file}"), Identity::Missing),
+            ("A:PLAINTEXT,B:SSL", file, Identity::Anonymous(1)),
+            (
+                "A:SSL,B:SSL",
+                &format!("{cert}=required\n{file}\nadmin.console=read"),
+                Identity::Configured,
+            ),
         ] {
             let text = format!(
                 "cluster.id=c\ncontroller.quorum.voters=1@h:4\nlisteners=R://h:1,A://h:2,B://h:3,C://h:4\n\

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use net::process::Node;
 
-use super::{Request, Response};
+use super::{Hosts, Request, Response, hosts};
 use crate::admin::{Admin, Target, To};
 use crate::console::Console;
 use crate::metrics;
@@ -17,8 +17,14 @@ use crate::metrics;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Answers one request.
-pub fn answer(node: &Arc<Node>, console: Option<&Console>, request: &Request) -> Response {
+pub fn answer(
+    node: &Arc<Node>,
+    hosts: &Hosts,
+    console: Option<&Console>,
+    request: &Request,
+) -> Response {
     match (request.path.as_str(), console) {
+        _ if !hosts.may_monitor(request) => hosts::refusal(),
         ("/metrics" | "/healthz" | "/readyz", _) if request.method == "POST" => {
             Response::wrong_method("GET, HEAD")
         }
@@ -28,6 +34,7 @@ pub fn answer(node: &Arc<Node>, console: Option<&Console>, request: &Request) ->
         }
         ("/healthz", _) => Response::text(200, "the process answers"),
         ("/readyz", _) => readiness(node),
+        (_, Some(_)) if !hosts.is_own(request) => hosts::refusal(),
         (_, Some(console)) => console.answer(request),
         (_, None) => Response::text(
             404,
