@@ -48,6 +48,7 @@ mod streams;
 pub mod tiering;
 pub mod topic;
 pub mod trust;
+pub mod typos;
 mod unused;
 mod variables;
 
@@ -86,11 +87,11 @@ pub struct BrokerConfig {
     pub quorum_mutant: Option<coordinator::quorum::Mutant>,
     /// Replication settings.
     pub replication: ReplicationConfig,
-    /// The first of its log directories, which also has its metadata.
+    /// The first of its log directories, where a new node puts its metadata.
     pub data_dir: PathBuf,
-    /// The other log directories, which hold only partitions.
+    /// The other log directories.
     pub more_dirs: Vec<PathBuf>,
-    /// A directory that stores the metadata in place of the first log directory.
+    /// A directory that stores the metadata in place of a log directory.
     pub metadata_dir: Option<PathBuf>,
     /// Compaction, as of the start.
     pub cleaner: behaviour::CleanerConfig,
@@ -141,6 +142,13 @@ pub struct BrokerConfig {
     pub engine: EngineLimits,
     /// Encryption, logins and permissions.
     pub security: security::Settings,
+}
+
+impl BrokerConfig {
+    /// All of `log.dirs`.
+    pub fn log_dirs(&self) -> Vec<PathBuf> {
+        [std::slice::from_ref(&self.data_dir), &self.more_dirs].concat()
+    }
 }
 
 impl Default for BrokerConfig {
@@ -354,6 +362,8 @@ struct Layers {
     of_vendors: Vec<String>,
     /// Those of them that ask for the encryption of a bucket.
     unmet_encryption: BTreeMap<String, Source>,
+    /// The names in files that may end with a secret.
+    mistyped: Vec<String>,
     warnings: Vec<String>,
     problems: Vec<Problem>,
 }
@@ -379,24 +389,55 @@ impl Layers {
         self.begin();
         let mut lines: BTreeMap<String, usize> = BTreeMap::new();
         let mut follows_secret = false;
-        for properties::Entry { line, key, value } in entries {
-            let source = Source::File { path: path.clone(), line };
-            if let Some(earlier) = lines.insert(key.clone(), line) {
-                self.warnings.push(format!("{source}: {key} was set on line {earlier}, too"));
+        for entry in entries {
+            let source = Source::File { path: path.clone(), line: entry.line };
+            // For a line that may be a secret, or a part of one.
+            let unquoted = match follows_secret {
+                true => {
+                    "unknown setting; does it lack its =, or the line before a backslash at its end?"
+                }
+                false => "unknown setting; write it as NAME=VALUE",
+            };
+            if typos::is_bare_word(&entry) {
+                self.problem(source, unquoted.into());
+                continue;
+            }
+            let properties::Entry { line, key, value, has_equals } = entry;
+            let is_pair = has_equals && !value.trim_matches('=').is_empty();
+            if typos::before_secret(&key).is_some() {
+                self.mistyped.push(key.clone());
             }
             let has_row = settings::find(&key).is_some() || log::find(&key).is_some();
             if has_row || trust::owns(&key) || providers::owns(&key) {
                 follows_secret = trust::is_secret(&key);
-                self.give(&key, value, source);
+                self.give(&key, value, source.clone());
             } else if !self.ignore(&key, &value, &source) {
                 let message = match did_you_mean(&key) {
-                    // The line may be a part of the secret.
-                    guess if guess.is_empty() && follows_secret => {
-                        "unknown setting; does the line before lack a backslash at its end?".into()
-                    }
+                    guess if guess.is_empty() && (follows_secret || !is_pair) => unquoted.into(),
                     guess => format!("unknown setting {key}{guess}"),
                 };
                 self.problem(source, message);
+                continue;
+            }
+            if let Some(earlier) = lines.insert(key.clone(), line) {
+                self.warnings.push(format!("{source}: {key} was set on line {earlier}, too"));
+            }
+        }
+    }
+
+    /// Takes the secrets in mistyped names out of all that is shown.
+    fn hide_mistyped(&mut self, review: &mut Review) {
+        self.mistyped.sort_by_key(|name| std::cmp::Reverse(name.len()));
+        for name in &self.mistyped {
+            let shown = format!("{}[hidden]", typos::before_secret(name).unwrap_or_default());
+            let messages = self.problems.iter_mut().map(|problem| &mut problem.message);
+            for text in messages.chain(&mut self.warnings).chain(&mut review.warnings) {
+                *text = text.replace(name, &shown);
+            }
+            for names in [&mut review.applied, &mut review.ignored] {
+                if names.remove(name) {
+                    names.insert(shown.clone());
+                }
             }
         }
     }
@@ -478,9 +519,10 @@ impl Layers {
         config.log = log::resolve(&self.given, &mut self.problems);
         self.finish_dirs(&mut config);
         let bucket = self.finish_bucket();
-        self.warn_of_unmet(config.cluster.is_none());
-        let review = self.review(&trust);
+        self.warn_of_unmet();
+        let mut review = self.review(&trust);
         self.finish_warnings();
+        self.hide_mistyped(&mut review);
         let Layers { given, supplied, warnings, mut problems, .. } = self;
         if problems.is_empty() {
             return Ok(Resolved { config, given, trust, bucket, warnings, review });
@@ -593,6 +635,7 @@ impl Layers {
                 return self.wrong("listeners", "no listener is left for clients");
             }
             Ok(None) => {
+                self.refuse_accidental_cluster();
                 let unopened = |listener: &Listener| {
                     let name = &listener.name;
                     format!(

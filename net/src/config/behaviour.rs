@@ -63,7 +63,7 @@ pub(super) const METADATA_DIR: Setting = row(
     Values::Text,
     "",
     "",
-    "Where a controller stores the metadata; default: the first of log.dirs.",
+    "Where a controller stores the metadata; default: the log directory that has it, or else the first.",
     Apply::Text(|config, text| {
         config.metadata_dir = (!text.is_empty()).then(|| text.into());
         Ok(())

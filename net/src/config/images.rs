@@ -22,9 +22,13 @@ const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 const MOUNTED_FILES: [&str; 2] =
     ["mnt/shared/config/server.properties", "bitnami/kafka/config/server.properties"];
 const SECRETS_DIR: &str = "etc/kafka/secrets";
-/// The mount points of the images' volumes, and the log directory in each.
-const VOLUMES: [(&str, &str); 2] =
-    [("var/lib/kafka/data", "var/lib/kafka/data"), ("bitnami/kafka", "bitnami/kafka/data")];
+/// The log directories of Kafka's images, each with the highest directory above it at which compose files mount a volume.
+const VOLUMES: [(&str, &str); 4] = [
+    ("var/lib/kafka/data", "var/lib/kafka"),
+    ("bitnami/kafka/data", "bitnami"),
+    ("tmp/kraft-combined-logs", "tmp/kraft-combined-logs"),
+    ("tmp/kafka-logs", "tmp/kafka-logs"),
+];
 
 /// The values in the file of Ringbolt's own image. They yield to the conventions of the others.
 const OWN_LOG_DIR: &str = "/var/lib/ringbolt/data";
@@ -209,14 +213,28 @@ impl Layers {
 
     /// Stores the data on a volume that was mounted for Kafka. It would vanish with the container otherwise.
     fn use_mounted_volume(&mut self, root: &Path) {
-        let own_dir = root.join(OWN_LOG_DIR.trim_start_matches('/'));
-        if self.text("log.dirs").trim() != OWN_LOG_DIR || own_dir.join("meta.properties").exists() {
+        if self.text("log.dirs").trim() != OWN_LOG_DIR {
             return;
         }
         let device = |path: &Path| path.metadata().map(|it| it.dev()).ok();
-        let is_mounted = |dir| device(&root.join(dir)).is_some_and(|it| Some(it) != device(root));
-        if let Some((_, dir)) = VOLUMES.into_iter().find(|volume| is_mounted(volume.0)) {
-            self.give("log.dirs", root.join(dir).display().to_string(), IMAGE_DEFAULT);
+        let is_mount_point =
+            |dir: &Path| device(dir).is_some() && device(dir) != dir.parent().and_then(device);
+        let mounted = VOLUMES.iter().filter_map(|(dir, highest)| {
+            let (dir, highest) = (root.join(dir), root.join(highest));
+            let is_mounted =
+                dir.ancestors().take_while(|it| it.starts_with(&highest)).any(is_mount_point);
+            is_mounted.then_some(dir)
+        });
+        let has_run = |dir: &Path| dir.join("meta.properties").exists();
+        let Some(dir) = mounted.min_by_key(|dir| !has_run(dir)) else { return };
+        if has_run(&root.join(OWN_LOG_DIR.trim_start_matches('/'))) {
+            self.warnings.push(format!(
+                "the volume for {0} is not used, because this node has its data in {OWN_LOG_DIR}; to use it, stop \
+                 the node, move that data to {0}, and set log.dirs={0}",
+                dir.display()
+            ));
+        } else {
+            self.give("log.dirs", dir.display().to_string(), IMAGE_DEFAULT);
         }
     }
 

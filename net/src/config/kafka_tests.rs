@@ -83,10 +83,9 @@ fn kafkas_variables_lie_between_the_file_and_our_own() {
 #[test]
 fn the_images_fill_in_what_compose_files_leave_out() {
     let advertised = "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://k:29092,HOST://localhost:9092";
-    let resolved = read(IMAGE, &format!("{advertised} KAFKA_ZOOKEEPER_CONNECT=z:2181")).unwrap();
+    let resolved = read(IMAGE, advertised).unwrap();
     let bound = resolved.config.listeners.iter().map(|it| (&*it.name, &*it.host, it.port));
     assert!(bound.eq([("PLAINTEXT", "", 29092), ("HOST", "", 9092)]));
-    assert!(resolved.warnings[0].contains("a cluster of its own"), "{:?}", resolved.warnings);
     let own = read("kafka.variables=true\nlisteners=127.0.0.1:1", "KAFKA_ADVERTISED_LISTENERS=k:2");
     assert_eq!(own.unwrap().config.listeners[0].host, "127.0.0.1");
 
@@ -137,6 +136,85 @@ fn a_volume_for_kafka_gets_the_data_unless_there_is_some_already() {
     assert_eq!(data_dir("KAFKA_LOG_DIRS=/x"), Path::new("/x"));
     write(root.path(), "var/lib/ringbolt/data/meta.properties", "");
     assert_eq!(data_dir(""), Path::new("/var/lib/ringbolt/data"));
+}
+
+#[test]
+fn a_volume_counts_at_any_level_of_the_images_directory() {
+    for (mount, expected) in [
+        ("bitnami", "bitnami/kafka/data"),
+        ("bitnami/kafka", "bitnami/kafka/data"),
+        ("bitnami/kafka/data", "bitnami/kafka/data"),
+        ("var/lib/kafka", "var/lib/kafka/data"),
+        ("tmp/kraft-combined-logs", "tmp/kraft-combined-logs"),
+        ("bitnami/kafka/config", "/var/lib/ringbolt/data"),
+        ("tmp", "/var/lib/ringbolt/data"),
+    ] {
+        let (root, volume) =
+            (tempfile::tempdir().unwrap(), tempfile::tempdir_in("/dev/shm").unwrap());
+        let mount = root.path().join(mount);
+        std::fs::create_dir_all(mount.parent().unwrap()).unwrap();
+        std::os::unix::fs::symlink(volume.path(), &mount).unwrap();
+        let config = read_under(root.path(), IMAGE, "").unwrap().config;
+        assert_eq!(config.data_dir, root.path().join(expected), "{mount:?}");
+    }
+}
+
+#[test]
+fn a_node_that_expects_others_is_no_cluster_of_its_own() {
+    for (text, variables) in [
+        ("broker.id=2\nzookeeper.connect=z:2181", ""),
+        (IMAGE, "KAFKA_CFG_ZOOKEEPER_CONNECT=z:2181"),
+        ("process.roles=broker", ""),
+    ] {
+        let error = read(text, variables).unwrap_err();
+        assert!(error.contains("add controller.quorum.voters="), "{error}");
+        let (_, line) = error.rsplit_once("add ").unwrap();
+        assert_eq!(read(&format!("{text}\n{line}"), variables).unwrap().config.cluster, None);
+    }
+    read("zookeeper.connect=", "").unwrap();
+}
+
+#[test]
+fn a_line_without_its_equals_sign_is_not_quoted() {
+    let shown = |text: String| {
+        let inputs = Inputs { file: Some(("f".into(), text)), ..Inputs::default() };
+        match resolve(inputs) {
+            Ok(resolved) => format!("{:?} {:?}", resolved.warnings, resolved.review),
+            Err(error) => format!("{error:?}"),
+        }
+    };
+    let names = [
+        "ssl.key.password",
+        "ssl.keystore.key",
+        "sasl.jaas.config",
+        "delegation.token.secret.key",
+        "listener.name.plaintext.ssl.keystore.password",
+        "listener.name.absent.plain.sasl.jaas.config",
+        "rsm.config.storage.aws.secret.access.key",
+        "rsm.config.storage.aws.access.key.id",
+        "zookeeper.ssl.keystore.password",
+        "confluent.metrics.reporter.basic.auth.user.info",
+        "config.providers.vault.param.token",
+    ];
+    for name in names {
+        for value in
+            ["hunter", "-Hunter2", "hunter==", "hunter=2", "hunter two", "hunter:2", "\\uhunter"]
+        {
+            let line = format!("{name}{value}\n");
+            let said = shown(line.repeat(2));
+            assert!(!said.to_lowercase().contains("hunt") && said.len() > 60, "{line}{said}");
+        }
+    }
+    for line in ["hunter", "hunter two", "hunter==", "ssl.key.paswordhunter", "ldap.pwhunter"] {
+        let said = shown(line.into());
+        assert!(!said.contains("hunt") && said.contains("NAME=VALUE"), "{line}: {said}");
+    }
+    let known = settings::SETTINGS.iter().chain(trust::rows()).map(|row| row.name);
+    for name in known.chain(names::all_ignored()).chain(["listener.name.keycloak.ssl.key.password"])
+    {
+        assert_eq!(typos::before_secret(name), None, "{name} is shown whole");
+    }
+    read("ssl.endpoint.identification.algorithm\nnum.partitions 3\nldap.url: x", "").unwrap();
 }
 
 #[test]

@@ -52,6 +52,8 @@ pub struct Entry {
     pub key: String,
     /// Its value.
     pub value: String,
+    /// Whether `=` stands between them. Java also takes a colon, a blank, or a key alone.
+    pub has_equals: bool,
 }
 
 /// A line that no entry can be read from.
@@ -80,15 +82,17 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, Malformed> {
             logical.push_str(next.trim_start_matches(BLANKS));
         }
         let (key, value) = split(&logical);
-        let malformed = |reason| match super::trust::is_secret(key) {
-            true => Malformed { line, reason: format!("write a backslash in {key} twice") },
-            false => Malformed { line, reason },
-        };
-        let unescape = |part| unescape(part).map_err(malformed);
-        entries.push(Entry { line, key: unescape(key)?, value: unescape(value)? });
+        let has_equals = logical[key.len()..].trim_start_matches(BLANKS).starts_with('=');
+        // The reason quotes nothing: any part of the line may be a secret.
+        let malformed = || Malformed { line, reason: BAD_ESCAPE.into() };
+        let unescape = |part| unescape(part).ok_or_else(malformed);
+        entries.push(Entry { line, key: unescape(key)?, value: unescape(value)?, has_equals });
     }
     Ok(entries)
 }
+
+const BAD_ESCAPE: &str =
+    "\\u begins a character in four hexadecimal digits; write a backslash twice";
 
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
@@ -111,7 +115,7 @@ fn split(line: &str) -> (&str, &str) {
     (&line[..end], rest.trim_start_matches(BLANKS))
 }
 
-fn unescape(text: &str) -> Result<String, String> {
+fn unescape(text: &str) -> Option<String> {
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars();
     // UTF-16 units collected from neighbouring \u escapes: two may make one character.
@@ -122,20 +126,16 @@ fn unescape(text: &str) -> Result<String, String> {
         if escape == Some('u') {
             let digits = chars.as_str().get(..4).unwrap_or(chars.as_str());
             let unit = u16::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 4);
-            let Some(unit) = unit.filter(|_| !digits.starts_with('+')) else {
-                return Err(format!("\\u{digits} is not \\u and four hexadecimal digits"));
-            };
-            units.push(unit);
+            units.push(unit.filter(|_| !digits.starts_with('+'))?);
             chars.nth(3);
             continue;
         }
         if !units.is_empty() {
-            let decoded = String::from_utf16(&units);
-            plain += &decoded.map_err(|_| "a \\u escape is half a character".to_string())?;
+            plain += &String::from_utf16(&units).ok()?;
             units.clear();
         }
         match (next, escape) {
-            (None, _) => return Ok(plain),
+            (None, _) => return Some(plain),
             (Some('\\'), Some('t')) => plain.push('\t'),
             (Some('\\'), Some('n')) => plain.push('\n'),
             (Some('\\'), Some('r')) => plain.push('\r'),

@@ -126,7 +126,7 @@ fn bad_values_are_named_with_their_place_all_at_once() {
 fn a_line_that_cannot_be_read_is_named() {
     assert_eq!(
         complaints(file("a=b\nc=\\u12")),
-        "server.properties:2: \\u12 is not \\u and four hexadecimal digits"
+        "server.properties:2: \\u begins a character in four hexadecimal digits; write a backslash twice"
     );
 }
 

@@ -66,7 +66,7 @@ pub(super) fn kept(name: &str) -> Option<&'static str> {
 
 impl Layers {
     /// Warns of each ignored setting that asks for a behaviour.
-    pub(super) fn warn_of_unmet(&mut self, is_standalone: bool) {
+    pub(super) fn warn_of_unmet(&mut self) {
         for (name, neutral, advice) in UNMET {
             if let Some(given) = self.given.get(name)
                 && !given.text.trim().eq_ignore_ascii_case(neutral)
@@ -74,16 +74,26 @@ impl Layers {
                 self.warnings.push(format!("{}: {name} has no effect: {advice}", given.source));
             }
         }
-        if let Some(given) = self.given.get(ZOOKEEPER)
-            && is_standalone
-            && self.text("process.roles").is_empty()
-        {
-            self.warnings.push(format!(
-                "{}: {ZOOKEEPER} has no effect, so this node is a cluster of its own; for several \
-                 nodes set controller.quorum.voters, controller.listener.names and cluster.id",
-                given.source
-            ));
-        }
+    }
+
+    /// Refuses the settings of a node that would be a cluster of its own, although they expect other nodes.
+    pub(super) fn refuse_accidental_cluster(&mut self) {
+        const ROLES: &str = "process.roles";
+        let roles = self.text(ROLES);
+        let setting = match (roles.trim().is_empty(), roles.contains("controller")) {
+            _ if !self.text("controller.quorum.voters").trim().is_empty() => return,
+            (true, _) if !self.text(ZOOKEEPER).trim().is_empty() => ZOOKEEPER,
+            (false, false) => ROLES,
+            _ => return,
+        };
+        let cause =
+            if setting == ROLES { "no controller is named" } else { "ZooKeeper is not used" };
+        let why = format!(
+            "{cause}, so this node would be a cluster of its own. For a cluster, add \
+             controller.quorum.voters=ID@HOST:PORT,… with controller.listener.names and cluster.id. For a \
+             single node, add process.roles=broker,controller"
+        );
+        self.wrong(setting, &why);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use net::config::{properties, trust};
+use net::config::{properties, trust, typos};
 
 use crate::admin::read_settings;
 
@@ -13,15 +13,21 @@ impl Secrets {
     /// Those of these properties files, and of the environment. A file that cannot be read has none.
     pub fn find<'p>(files: impl Iterator<Item = &'p Path>) -> Secrets {
         let entries = files.filter_map(|path| properties::parse(&read_settings(path).ok()?).ok());
-        let entries = entries.flatten().map(|it| (it.key, it.value));
+        let entries = Vec::from_iter(entries.flatten());
+        // The log of an older release may quote a line that lacks its `=`.
+        let mistyped = entries
+            .iter()
+            .filter(|it| typos::is_bare_word(it) || typos::before_secret(&it.key).is_some());
+        let mistyped = Vec::from_iter(mistyped.map(|it| it.key.clone()));
+        let entries = entries.into_iter().map(|it| (it.key, it.value));
         let variables = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.to_str()?.to_lowercase().replace('_', "."), value.into_string().ok()?))
         });
-        Secrets::among(entries.chain(variables))
+        Secrets::among(entries.chain(variables), mistyped)
     }
 
-    fn among(settings: impl Iterator<Item = (String, String)>) -> Secrets {
-        let mut all = Vec::new();
+    /// Adds the secrets of `settings` to `all`.
+    fn among(settings: impl Iterator<Item = (String, String)>, mut all: Vec<String>) -> Secrets {
         for (name, value) in settings {
             if name.ends_with(".jaas.config") {
                 all.extend(of_login_module(&value).map(String::from));
@@ -77,7 +83,8 @@ fn passwords_go_and_the_words_around_them_stay() {
         ("basic.auth.user.info", "web:t0ken"),
         ("log.dirs", "/data"),
     ];
-    let secrets = Secrets::among(settings.into_iter().map(|it| (it.0.into(), it.1.into())));
+    let secrets =
+        Secrets::among(settings.into_iter().map(|it| (it.0.into(), it.1.into())), Vec::new());
     assert_eq!(
         secrets.hide("node `a b=c` pw, upward s3cret /data web:t0ken".into()),
         "node `[hidden]` [hidden], upward [hidden] /data web:[hidden]"
