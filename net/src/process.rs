@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::io::Write;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use tiering::keys::Keys;
 use tiering::remote::Remote;
 
 use crate::broker::calls::ShardEnds;
-use crate::broker::log_dirs::{LogDir, LogDirs};
+use crate::broker::log_dirs::LogDirs;
 use crate::broker::mesh::Ends;
 use crate::broker::shard::{Options, QuorumOptions};
 use crate::config::store::StoreConfig;
@@ -28,10 +28,7 @@ use crate::env::port::Binding;
 use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, mesh};
 use crate::metrics::Metrics;
 use crate::metrics::survey::Survey;
-use crate::process::checks::{
-    DataLock, Identity, Note, OtherDirs, Reserve, Session, check_identity, ensure_first,
-    keep_identity, place_metadata,
-};
+use crate::process::checks::{Directories, Identity, Note, Session};
 use crate::process::node::{NodeError, Process};
 use crate::process::shards::EventLoop;
 use crate::process::stop::StopSignals;
@@ -125,13 +122,6 @@ enum News {
     Survey(mpsc::Sender<Survey>),
 }
 
-/// The state that the log directories keep about this broker.
-struct Directory {
-    path: PathBuf,
-    session: Session,
-    others: OtherDirs,
-}
-
 /// The resources that a shard starts with.
 struct Startup {
     ends: ShardEnds<RealEnv>,
@@ -184,7 +174,8 @@ fn serve(
     let cluster = config.cluster.as_ref();
     let for_brokers = cluster.map(|it| &*it.peer_listener);
     let for_controllers = cluster.and_then(|it| it.control.as_ref()).map(|it| &*it.name);
-    let stores = key_stores::kept(&config.data_dir, &config.security, &shown);
+    let kept_stores = key_stores::kept(&config.log_dirs(), &config.security, &shown);
+    let stores = kept_stores.clone().unwrap_or_default();
     let security = Security::with_stores(&config.security, (for_brokers, for_controllers), stores)
         .or_else(|why| {
             // The configuration may have been brought up to date instead.
@@ -198,31 +189,13 @@ fn serve(
             .map_err(|error| format!("audit.log.file {}: {error}", path.display()))?;
     }
     let (mut event_loop, notes) = EventLoop::choose(config, shards)?;
-    let lock = DataLock::take(&config.data_dir)?;
-    let data_dir = config.data_dir.clone();
-    ensure_first(&data_dir, &config.more_dirs)?;
-    let reserve = Reserve::open(&lock, &data_dir);
-    let fresh = || ClusterId::random(random_words()).to_string();
-    let named = config.cluster.as_ref().map(|cluster| cluster.id.as_str());
-    let identity = check_identity(&lock, &data_dir, named, config.node_id, fresh)?;
-    let mut session = Session::begin_with(
-        &lock,
-        &data_dir,
-        &config.more_dirs,
-        config.cluster.is_none(),
-        random_words,
-    )?;
-    drop(reserve);
-    let this = (&identity, session.run);
-    let others = OtherDirs::begin(&lock, &data_dir, &config.more_dirs, this, random_words)?;
-    if others.is_old {
-        // Treated as if the first directory were a copy: any data may be missing.
-        (session.previous, session.succeeds) = (Some(Vec::new()), false);
+    let directories = Directories::open(config, random_words)?;
+    let Directories { identity, session, .. } = &directories;
+    let usable = directories.usable();
+    if let Some(stores) = kept_stores.filter(|_| usable.len() > 1) {
+        // A directory may be new, or have missed a change.
+        key_stores::keep(&usable, &stores);
     }
-    let has_metadata = config.cluster.as_ref().is_none_or(|cluster| cluster.votes);
-    let metadata_dir = config.metadata_dir.clone().filter(|_| has_metadata);
-    let log_dirs = [std::slice::from_ref(&data_dir), &config.more_dirs].concat();
-    let _metadata_lock = place_metadata(&lock, &log_dirs, metadata_dir.as_deref(), &identity)?;
     let serves = config.cluster.as_ref().is_none_or(|cluster| cluster.serves);
     // A controller without partitions is one small thread: huge pages would double its memory.
     let shards = if serves { shards } else { 1 };
@@ -234,8 +207,8 @@ fn serve(
     let observer = news_tx.clone();
     security.on_stores(move |stores| _ = observer.send(News::Stores(stores)));
     let (startups, to_shards) = startups(bindings, &news_tx);
-    let mut banner = Banner::new(config, &identity, addresses.clone(), shards, notes);
-    let quorum = quorum_options(config, &session);
+    let mut banner = Banner::new(config, &usable[0], identity, addresses.clone(), shards, notes);
+    let quorum = quorum_options(config, session);
     let bucket = resolved.bucket().filter(|_| serves).cloned();
     let mut options = Options::new(resolved, ClusterId::new(&identity.cluster), shards);
     if let Some(bucket) = bucket {
@@ -257,10 +230,10 @@ fn serve(
             "the limits are sized"
         );
     }
-    let mut dirs = others.all();
-    let home = checks::metadata_home(&data_dir).filter(|_| has_metadata);
-    dirs.metadata = home.map(|home| LogDir::new(&home, false));
-    let dirs = Arc::new(dirs);
+    let dirs = Arc::new(directories.for_shards());
+    if let Some(home) = &directories.metadata_home {
+        options.data = home.clone();
+    }
     let has_moved = session.has_moved();
     let options = Arc::new(Options { quorum, has_moved, security, dirs: dirs.clone(), ..options });
     let node = Arc::new(Node {
@@ -290,15 +263,14 @@ fn serve(
     _ = node.shards.set(running.activities().to_vec());
     signals.map(|signals| wait_for_signal(signals, news_tx)).transpose()?;
     let watchdog = owns_process.then(|| Watchdog::start(&running)).transpose()?;
-    let directory = RefCell::new(Directory { path: data_dir.clone(), session, others });
+    let directories = RefCell::new(directories);
     let outcome = watch(
         (&news, supervisor),
         || {
             // A controller without partitions is ready before it joins a quorum; its vote says
             // which.
             if serves {
-                keep_identity(&lock, &data_dir, &identity)?;
-                directory.borrow_mut().others.ready(&lock, &identity)?;
+                directories.borrow_mut().ready()?;
             }
             if owns_process {
                 banner.print(began.elapsed(), event_loop, serves.then(|| dirs.io_mode()));
@@ -307,16 +279,12 @@ fn serve(
             Ok(())
         },
         to_shards,
-        (&directory, &lock),
+        (&directories, &dirs),
     );
     drop(watchdog);
     if outcome.is_ok() {
         running.join();
-        let Directory { session, mut others, .. } = directory.into_inner();
-        if dirs.is_whole(shards) {
-            others.forget(&lock)?;
-        }
-        session.end(&lock)?;
+        directories.into_inner().end(dirs.is_whole(shards))?;
         tracing::info!("stopped in good order");
     }
     // A shard that failed takes the process with it: never half alive.
@@ -455,7 +423,7 @@ fn watch(
     (news, supervisor): (&mpsc::Receiver<News>, &dyn Supervisor),
     ready: impl FnOnce() -> Result<(), Stopped>,
     to_shards: Vec<ToShard>,
-    (directory, lock): (&RefCell<Directory>, &DataLock),
+    (directories, dirs): (&RefCell<Directories>, &LogDirs),
 ) -> Result<(), Stopped> {
     let mut ready = Some(ready);
     let (mut serving, mut ended) = (0, 0);
@@ -467,18 +435,18 @@ fn watch(
                     && let Some(ready) = ready.take()
                 {
                     // A broker that is the whole cluster has registered by now.
-                    if directory.borrow().session.has_moved() {
-                        directory.borrow_mut().session.registered(lock)?;
+                    if directories.borrow().session.has_moved() {
+                        directories.borrow_mut().registered()?;
                     }
                     ready()?;
                 }
             }
             News::Registered => {
-                directory.borrow_mut().session.registered(lock)?;
+                directories.borrow_mut().registered()?;
                 to_shards.iter().for_each(|shard| drop(shard.noted.try_send(())));
             }
-            News::Stores(stores) => key_stores::keep(&directory.borrow().path, &stores),
-            News::LogDirFailed(at) => directory.borrow_mut().others.fail(lock, at),
+            News::Stores(stores) => key_stores::keep(&directories.borrow().usable(), &stores),
+            News::LogDirFailed(at) => directories.borrow_mut().fail(at),
             // Its session is not marked as clean: the next start recovers as after a kill.
             News::Stop if ready.is_some() => {
                 tracing::info!("stopped before it was ready");
@@ -494,7 +462,7 @@ fn watch(
             News::Ended(_, Ok(())) => ended += 1,
             News::Ended(shard, Err(error)) => {
                 if matches!(error, NodeError::Disk(_)) {
-                    directory.borrow_mut().session.fail();
+                    directories.borrow_mut().fail_node(dirs);
                 }
                 return Err(format!("shard {shard}: {error}").into());
             }
@@ -530,12 +498,13 @@ struct Banner {
 impl Banner {
     fn new(
         config: &BrokerConfig,
+        dir: &Path,
         identity: &Identity,
         addresses: Vec<SocketAddr>,
         shards: usize,
         notes: Vec<Note>,
     ) -> Banner {
-        let dir = config.data_dir.canonicalize().unwrap_or_else(|_| config.data_dir.clone());
+        let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
         let free = statvfs(&dir).map_or(0, |fs| fs.blocks_available() * fs.fragment_size());
         let synced = match config.log.text("flush.messages").as_deref() {
             None | Some("1") => "all: power loss (synced)",

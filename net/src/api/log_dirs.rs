@@ -93,12 +93,13 @@ pub async fn describe_log_dirs<E: NetEnv>(
             }
         }
     }
-    let first_failed = shard.disk_failure().await.is_some();
     let mut results = Vec::with_capacity(dirs.len());
     for (at, (dir, topics)) in dirs.iter().zip(topics).enumerate() {
         let path = std::path::absolute(&dir.path).unwrap_or_else(|_| dir.path.clone());
         let log_dir = Cow::Owned(path.to_string_lossy().into_owned());
-        if dir.has_failed() || (at == 0 && first_failed) {
+        // A directory that ends the process is never marked as failed.
+        let is_vital = shard.stores.dirs.is_vital(at);
+        if dir.has_failed() || is_vital && shard.disk_failure(at).await.is_some() {
             let error_code = ErrorCode::KafkaStorageError;
             results.push(LogDir { error_code, log_dir, ..Default::default() });
             continue;

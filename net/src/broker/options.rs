@@ -42,7 +42,7 @@ use crate::metrics::Metrics;
 pub struct Options {
     /// This broker.
     pub me: BrokerId,
-    /// The first of its log directories, which also has its metadata.
+    /// The directory that has its `metadata`, if it is a controller.
     pub data: PathBuf,
     /// All of them.
     pub dirs: Arc<LogDirs>,

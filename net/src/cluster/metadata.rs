@@ -215,7 +215,7 @@ impl<E: NetEnv> ControllerAccess<E> {
 pub(crate) async fn join<E: Env>(env: &E, options: &Options) -> Result<Metadata<E>, StartError> {
     let dir = metadata_dir(&options.data);
     if options.dirs.metadata.is_some() {
-        // A stall of its device must not take the threads of the first log directory. An error shows again below.
+        // A stall of its device must not take the threads of a log directory. An error shows again below.
         let _ = env.add_volume(&dir).await;
     }
     let mut config = options.broker.topics.clone();

@@ -15,6 +15,7 @@ use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::sys::utsname::uname;
 
 mod data_dir;
+mod directories;
 mod log_dirs;
 mod metadata_dir;
 mod mounts;
@@ -22,10 +23,10 @@ mod reserve;
 mod sealed;
 mod session;
 
-pub use data_dir::{DataLock, Identity, check_identity, is_written_by_kafka, keep_identity};
-pub use log_dirs::{OtherDirs, ensure_first};
-pub(crate) use metadata_dir::metadata_home;
-pub use metadata_dir::place_metadata;
+pub use data_dir::{DataLock, Identity, is_written_by_kafka};
+pub(crate) use directories::Directories;
+pub(crate) use log_dirs::newest;
+pub use metadata_dir::metadata_holder;
 pub use reserve::Reserve;
 pub use session::Session;
 
@@ -178,18 +179,36 @@ pub enum Failed {
         /// The link to that place.
         link: PathBuf,
     },
-    /// Another directory holds the metadata.
+    /// The log directory with the metadata is missing, empty or failed.
     #[error(
-        "{} is a log directory of this broker, but not the first one, which holds the metadata; name {} \
-         first in log.dirs",
-        .dir.display(),
-        .first.as_ref().map_or("that one".into(), |first| first.display().to_string())
+        "the metadata of this node was in {}, and no usable log directory has it; mount that disk, and name it in \
+         log.dirs. If it is lost for good, restore a backup, or create the empty directory {} to go on without it",
+        .dir.display(), .empty.display()
     )]
-    NotFirst {
-        /// The directory that was named first.
+    MetadataAway {
+        /// The log directory that had it.
         dir: PathBuf,
-        /// The one that was first, if it is named, too.
-        first: Option<PathBuf>,
+        /// The directory by which the operator asks for new metadata.
+        empty: PathBuf,
+    },
+    /// The only controller has no metadata, beside partitions.
+    #[error(
+        "{} holds partitions, but this node has no metadata and would begin a new cluster; add the directory that has \
+         `metadata` to log.dirs or metadata.log.dir, or name the cluster's controllers in controller.quorum.voters. \
+         To begin a new cluster without those topics, create the empty directory {}",
+        .dir.display(), .empty.display()
+    )]
+    PartitionsWithoutMetadata {
+        /// A log directory with partitions.
+        dir: PathBuf,
+        /// The directory by which the operator asks for new metadata.
+        empty: PathBuf,
+    },
+    /// A log directory's mount is missing.
+    #[error("{} was on a device of its own, and nothing is mounted there; mount it", .dir.display())]
+    NotMounted {
+        /// The directory.
+        dir: PathBuf,
     },
     /// Anything else about the data directory.
     #[error(

@@ -1,4 +1,4 @@
-//! The copy of a broker's dynamic key stores and trust stores in its first log directory.
+//! The copy of a broker's dynamic key stores and trust stores in each of its log directories.
 //!
 //! The metadata has those settings, but a broker may need its stores to reach the controllers. So the copy counts from
 //! the start. The files that the configuration names may be gone by then.
@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use security::Settings;
 use security::settings::Properties;
@@ -14,12 +14,13 @@ use security::settings::Properties;
 use crate::broker::key_stores::allowed;
 use crate::config::Shown;
 use crate::config::properties::{self, escape};
+use crate::process::checks::newest;
 
 const FILE: &str = "stores.properties";
 
-/// Replaces the copy.
-pub(super) fn keep(dir: &Path, stores: &Properties) {
-    let write = || -> io::Result<()> {
+/// Replaces the copy in these directories.
+pub(super) fn keep(dirs: &[PathBuf], stores: &Properties) {
+    let write = |dir: &Path| -> io::Result<()> {
         // Only its owner may read such a file, which matters for the passwords.
         let mut file = tempfile::NamedTempFile::new_in(dir)?;
         for (key, text) in stores {
@@ -29,19 +30,24 @@ pub(super) fn keep(dir: &Path, stores: &Properties) {
         file.persist(dir.join(FILE))?;
         File::open(dir)?.sync_all()
     };
-    if let Err(error) = write() {
-        tracing::warn!(%error, "the next start will begin with the previous key and trust stores");
+    for dir in dirs {
+        if let Err(error) = write(dir) {
+            tracing::warn!(dir = %dir.display(), %error,
+                "the next start may begin with the previous key and trust stores");
+        }
     }
 }
 
-/// The stores that were last in use, if the configuration still allows them.
-pub(super) fn kept(dir: &Path, security: &Settings, settings: &[Shown]) -> Properties {
-    let Ok(text) = fs::read_to_string(dir.join(FILE)) else { return Properties::new() };
+/// The stores that were last in use, if there is a copy and the configuration still allows them.
+pub(super) fn kept(
+    dirs: &[PathBuf],
+    security: &Settings,
+    settings: &[Shown],
+) -> Option<Properties> {
+    let text = fs::read_to_string(newest(dirs)?.join(FILE)).ok()?;
     let parsed = properties::parse(&text).map_err(|_| "it is damaged".to_owned());
     let dynamic =
         parsed.map(|all| BTreeMap::from_iter(all.into_iter().map(|it| (it.key, it.value))));
-    dynamic.and_then(|dynamic| allowed(security, settings, &dynamic)).unwrap_or_else(|why| {
-        tracing::warn!("{FILE} is ignored: {why}");
-        Properties::new()
-    })
+    let stores = dynamic.and_then(|dynamic| allowed(security, settings, &dynamic));
+    stores.inspect_err(|why| tracing::warn!("{FILE} is ignored: {why}")).ok()
 }

@@ -217,7 +217,7 @@ pub async fn run_shard<E: NetEnv>(
         stop.await;
         Ok(())
     };
-    let disk = async { Err(NodeError::Disk(shard.stores.shared(0).disk.failure().await)) };
+    let disk = async { Err(NodeError::Disk(vital_failure(&shard).await)) };
     let log_dirs = async {
         lose_log_dirs(&shard, &process).await;
         std::future::pending().await
@@ -293,7 +293,7 @@ fn on_replayed<E: NetEnv>(
         }
         Ok(_) => {}
         // A lack of room, descriptors or threads must not brand a sound directory.
-        Err(error) if at == 0 || Trouble::of(&error) != Trouble::Device => {
+        Err(error) if stores.dirs.is_vital(at) || Trouble::of(&error) != Trouble::Device => {
             return Err(NodeError::Journal(error));
         }
         Err(error) => stores.fail(at, &format!("reading its journal back: {error}")),
@@ -309,11 +309,27 @@ fn cause(error: StoreError) -> io::Error {
     }
 }
 
-/// Takes a log directory offline when its device fails. A failure of the first ends the process.
+/// Waits until the device of the metadata has failed, or those of all log directories. Returns the reason.
+async fn vital_failure<E: NetEnv>(shard: &Shard<E>) -> String {
+    let stores = &shard.stores;
+    if let Some(at) = stores.dirs.metadata_at {
+        return stores.shared(at).disk.failure().await;
+    }
+    let mut reasons = Vec::new();
+    for at in 0..stores.dirs.all.len() {
+        reasons.push(stores.shared(at).disk.failure().await);
+    }
+    reasons.join("; ")
+}
+
+/// Takes a log directory offline when its device fails, unless that failure ends the process.
 pub async fn lose_log_dirs<E: NetEnv>(shard: &Shard<E>, process: &impl Process) {
     let stores = &shard.stores;
-    let each = (1..stores.dirs.all.len()).map(|at| async move {
+    let each = (0..stores.dirs.all.len()).map(|at| async move {
         let why = stores.shared(at).disk.failure().await;
+        if stores.dirs.is_vital(at) {
+            return;
+        }
         stores.fail(at, &why);
         let lost = stores.lose(at);
         if stores.dirs.all[at].report() {
@@ -354,7 +370,7 @@ async fn vote_lost<E: NetEnv>(
         [libc::ENOSPC, libc::EDQUOT, libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EAGAIN]
             .map(|code| io::Error::from_raw_os_error(code).to_string());
     let is_old = why.contains(&Refusal::OldCopy.to_string());
-    // With `metadata.log.dir`, the failure says nothing about the first log directory.
+    // With `metadata.log.dir`, the failure says nothing about the log directories.
     let passes =
         is_old || options.dirs.metadata.is_some() || passes.iter().any(|text| why.contains(text));
     Err(if passes { NodeError::Vote(why) } else { NodeError::Disk(why) })
@@ -476,7 +492,9 @@ impl<E: NetEnv> Shard<E> {
                     writes.into_iter().for_each(|it| stores.dirs.all[at].add_journal(it));
                     stores.dirs.all[at].is_direct.store(store.is_direct(), Ordering::Release);
                 }
-                Err(error) if at == 0 || Trouble::of(&error) != Trouble::Device => {
+                Err(error)
+                    if stores.dirs.is_vital(at) || Trouble::of(&error) != Trouble::Device =>
+                {
                     return Err(NodeError::Journal(error));
                 }
                 Err(error) => store.shared().disk.fail(&format!("opening its journal: {error}")),

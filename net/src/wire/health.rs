@@ -118,7 +118,7 @@ message! {
         shard_moves: i64 [0.., tag 2],
         /// The shard of each partition of the `placed_topic`, by its index; -1 without a replica here.
         owners: Array<'a, i32> [0.., tag 3],
-        /// The directory of its metadata, if that is not its first log directory. A dedicated controller always has it.
+        /// The directory of its metadata, if that is none of its log directories. A dedicated controller always has it.
         metadata_dirs: Array<'a, HealthOfDir<'a>> [0.., tag 4],
         /// The time by its machine's own clock; -1 before 0.3.
         wall_ms: i64 [0.., tag 5] = -1,

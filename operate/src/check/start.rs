@@ -23,13 +23,15 @@ pub(super) fn examine(machine: &Machine, config: &BrokerConfig, probes: &Probes)
     let cluster = config.cluster.as_ref().map(|cluster| ("cluster.id", cluster.id.clone()));
     let ids = cluster.into_iter().chain([("node.id", config.node_id.to_string())]);
     let wrong = ids.filter_map(|(name, set)| {
-        let dir = &probes.dirs.first().filter(|dir| !is_kafkas(dir))?.named;
-        let kept = machine.field(dir.join("meta.properties"), &format!("{name}="));
-        let text = format!("{} has run with {name}={kept}, not {set}.", dir.display());
-        let remedy =
-            format!("Set {name}={kept}. Or, to start empty, stop the node and move log.dirs away.");
-        (!kept.is_empty() && kept != set)
-            .then(|| Finding::new("identity", Level::Danger, text).remedy(remedy))
+        probes.dirs.iter().filter(|dir| !is_kafkas(dir)).find_map(|Dir { named: dir, .. }| {
+            let kept = machine.field(dir.join("meta.properties"), &format!("{name}="));
+            let text = format!("{} has run with {name}={kept}, not {set}.", dir.display());
+            let remedy = format!(
+                "Set {name}={kept}. Or, to start empty, stop the node and move log.dirs away."
+            );
+            (!kept.is_empty() && kept != set)
+                .then(|| Finding::new("identity", Level::Danger, text).remedy(remedy))
+        })
     });
     foreign.chain(of_kafka).chain(wrong).collect()
 }

@@ -114,7 +114,7 @@ fn caveat(shutdown: Shutdown) -> Option<&'static str> {
         }
         Shutdown::Unknown => {
             "A segment may lack a tail that only a journal has, unless the broker shut down cleanly. \
-             Also name the first of its log.dirs, which records that."
+             Also name its other log.dirs, which record that."
         }
     })
 }
@@ -123,7 +123,7 @@ impl Logs {
     fn ask_for_names(&mut self, connection: &Connection) {
         if !connection.names_cluster() {
             return note(
-                "Only the first log directory of a controller stores the names of topics. Name that \
+                "Only the log directory with a controller's metadata stores the names of topics. Name that \
                  directory too, or a running broker with -b HOST:PORT.",
             );
         }

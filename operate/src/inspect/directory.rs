@@ -14,7 +14,7 @@ use super::{at, entries, file_name};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Shutdown {
-    /// Only the first of `log.dirs` tells.
+    /// The directory has no record of a run.
     Unknown,
     /// The segments have everything.
     Clean,

@@ -137,6 +137,65 @@ fn a_log_directory_that_is_away_takes_only_its_partitions_along() {
 }
 
 #[test]
+fn the_first_log_directory_can_move_to_the_end_and_be_replaced() {
+    let place = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| place.path().join(name).display().to_string();
+    let start = |names: [&str; 2]| {
+        let variables = [("RINGBOLT_METADATA_LOG_DIR", &*path("quorum"))];
+        Broker::start_with(Path::new(&names.map(path).join(",")), &variables)
+    };
+    let mut broker = start(["first", "second"]);
+    let client = &mut broker.client();
+    for name in ["a", "b"] {
+        create(client, name);
+        assert_eq!(produce(client, name, "kept", -1), 0);
+    }
+    let spread = describe(client);
+    broker.signal(Signal::SIGKILL);
+
+    let mut broker = start(["second", "first"]);
+    for name in ["a", "b"] {
+        assert_eq!(produce(&mut broker.client(), name, "more", -1), 1);
+    }
+    assert_eq!(describe(&mut broker.client()), spread);
+    broker.signal(Signal::SIGTERM);
+
+    fs::remove_dir_all(path("first")).expect("it is there");
+    let broker = start(["first", "second"]);
+    let client = &mut broker.client();
+    assert_eq!(produce(client, &spread["second"].1[0], "last", -1), 2);
+    let refused = offer(client, &spread["first"].1[0], (Timestamp(1), b"last"), -1);
+    assert_eq!(refused, Err(ErrorCode::KafkaStorageError), "it does not begin anew");
+}
+
+#[test]
+fn no_other_user_can_read_records_or_metadata_whatever_the_umask() {
+    use std::os::unix::fs::PermissionsExt;
+    let place = tempfile::tempdir().expect("a directory");
+    let data = place.path().join("data");
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", "umask 0; exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_ringbolt")]);
+    let mut broker = Broker::start_by(&mut command, &data);
+    create(&mut broker.client(), "t");
+    produce(&mut broker.client(), "t", "private", -1);
+    broker.signal(Signal::SIGKILL);
+    let (mut dirs, mut segments) = (vec![data.clone()], 0);
+    while let Some(dir) = dirs.pop() {
+        let mode = |path: &Path| path.metadata().expect("it is there").permissions().mode() & 0o777;
+        assert_eq!(mode(&dir), 0o700, "{dir:?}");
+        for path in fs::read_dir(&dir).expect("a directory").flatten().map(|it| it.path()) {
+            if path.is_dir() {
+                dirs.push(path);
+            } else if dir != data {
+                assert_eq!(mode(&path), 0o600, "{path:?}");
+                segments += usize::from(path.extension().is_some_and(|it| it == "log"));
+            }
+        }
+    }
+    assert!(segments > 0);
+}
+
+#[test]
 fn a_move_keeps_to_its_throttle() {
     const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
     let place = tempfile::tempdir().expect("a directory");

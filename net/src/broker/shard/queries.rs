@@ -41,10 +41,10 @@ impl<E: NetEnv> Shard<E> {
         self.scatter(asks, |ask| ask.partition(), tell).await
     }
 
-    /// The first failure that any shard has noticed on the device of the first log directory. Each
+    /// The first failure that any shard has noticed on the device of a log directory. Each
     /// shard finds out from its own writes.
-    pub async fn disk_failure(&self) -> Option<String> {
-        let look = |shard: &Shard<E>| shard.stores.shared(0).disk.failed();
+    pub async fn disk_failure(&self, at: usize) -> Option<String> {
+        let look = move |shard: &Shard<E>| shard.stores.shared(at).disk.failed();
         let mut failure = look(self);
         for call in self.call_others(look) {
             failure = failure.or(call.answer().await);

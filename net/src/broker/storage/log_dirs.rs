@@ -1,9 +1,9 @@
 //! Tracks which of the broker's log directories (`log.dirs`) stores each partition.
 //!
-//! Each directory is a separate device, with a journal for each shard. The first also holds the
-//! state of the broker and of the cluster, so the process ends when it fails. When another one
-//! fails, its partitions go offline. In a cluster they are rebuilt in the other directories from
-//! complete replicas (Kafka leaves them offline until the next start, KIP-112).
+//! Each directory is a separate device, with a journal for each shard. When one fails, its partitions
+//! go offline. In a cluster they are rebuilt in the other directories from complete replicas (Kafka
+//! leaves them offline until the next start, KIP-112). The process ends only with the directory of
+//! its metadata, or with the last one.
 //!
 //! A new partition goes to the directory with the fewest, as in Kafka's `LogManager.nextLogDirs`.
 //! Full directories come last.
@@ -148,7 +148,9 @@ pub struct LogDirs {
     pub all: Vec<LogDir>,
     /// A directory that held partitions is missing.
     pub lacks: bool,
-    /// The `metadata.log.dir`, if the metadata is not in the first of `all`. It is only watched.
+    /// The one of `all` that holds the metadata; `None`: it is elsewhere, or this node is no controller.
+    pub metadata_at: Option<usize>,
+    /// The `metadata.log.dir`, if that is none of `all`. It is only watched.
     pub(crate) metadata: Option<LogDir>,
     /// The notes of lost records.
     pub(crate) losses: Losses,
@@ -159,15 +161,21 @@ pub struct LogDirs {
 }
 
 impl LogDirs {
-    /// `all` lists every directory that the broker ever had.
+    /// `all` lists every directory that the broker ever had. The first holds the metadata.
     pub fn new(all: Vec<LogDir>) -> LogDirs {
         let (losses, missed, looked) = Default::default();
-        LogDirs { all, lacks: false, metadata: None, losses, missed, looked }
+        LogDirs { all, lacks: false, metadata_at: Some(0), metadata: None, losses, missed, looked }
     }
 
     /// The directory that holds the metadata.
     pub(crate) fn of_metadata(&self) -> &LogDir {
-        self.metadata.as_ref().unwrap_or(&self.all[0])
+        self.metadata.as_ref().unwrap_or(&self.all[self.metadata_at.unwrap_or(0)])
+    }
+
+    /// Whether the process cannot go on without a directory: it holds the metadata, or all others have failed.
+    pub(crate) fn is_vital(&self, at: usize) -> bool {
+        self.metadata_at == Some(at)
+            || self.all.iter().enumerate().all(|(other, dir)| other == at || dir.has_failed())
     }
 
     /// How the segments of the working directories are written, once a shard has started.
@@ -327,7 +335,7 @@ impl<E: Env> Stores<E> {
                 continue;
             }
             let found = match dir.stored_for(env, shard, &owner).await {
-                Err(error) if at > 0 && Trouble::of(&error) == Trouble::Device => {
+                Err(error) if !self.dirs.is_vital(at) && Trouble::of(&error) == Trouble::Device => {
                     self.fail(at, &format!("looking for partitions: {error}"));
                     lacks = true;
                     continue;

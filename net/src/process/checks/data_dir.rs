@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use engine::env::Trouble;
+use engine::env::real::permissions;
 use engine::ids::BrokerId;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -33,7 +34,7 @@ impl DataLock {
     /// Locks the directory, and creates it if necessary.
     pub fn take(dir: &Path) -> Result<DataLock, Failed> {
         let failed = |source| Failed::DataDir { dir: dir.to_owned(), source };
-        fs::create_dir_all(dir).map_err(failed)?;
+        permissions::create_dir(dir).map_err(failed)?;
         let path = dir.join(LOCK_FILE);
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
@@ -99,22 +100,32 @@ pub struct Identity {
 /// A directory without an identity gets one: of `cluster`, or of a cluster named by `fresh` where
 /// none was configured. It is durable before this returns. A configured one may be a mistake: it can
 /// be corrected until the cluster has let the node in ([`keep_identity`]).
-pub fn check_identity(
+pub(super) fn check_identity(
     _lock: &DataLock,
     dir: &Path,
     cluster: Option<&str>,
     node: BrokerId,
     fresh: impl FnOnce() -> String,
 ) -> Result<Identity, Failed> {
-    let path = dir.join(IDENTITY_FILE);
-    let found = read(dir, &path)?.filter(|(_, is_kept)| *is_kept || cluster.is_none());
-    let Some((found, _)) = found else {
-        let is_kept = cluster.is_none();
-        let cluster = cluster.map_or_else(fresh, str::to_owned);
-        let identity = Identity { cluster, node };
-        write(dir, &identity, is_kept)
-            .map_err(|source| Failed::DataDir { dir: dir.to_owned(), source })?;
-        return Ok(identity);
+    if let Some(found) = stored_identity(dir, cluster, node)? {
+        return Ok(found);
+    }
+    let is_kept = cluster.is_none();
+    let identity = Identity { cluster: cluster.map_or_else(fresh, str::to_owned), node };
+    write(dir, &identity, is_kept)
+        .map_err(|source| Failed::DataDir { dir: dir.to_owned(), source })?;
+    Ok(identity)
+}
+
+/// The identity of a directory, unless it has none or one that can still be corrected. Fails if it is another node's.
+pub(super) fn stored_identity(
+    dir: &Path,
+    cluster: Option<&str>,
+    node: BrokerId,
+) -> Result<Option<Identity>, Failed> {
+    let found = read(dir, &dir.join(IDENTITY_FILE))?;
+    let Some((found, _)) = found.filter(|(_, is_kept)| *is_kept || cluster.is_none()) else {
+        return Ok(None);
     };
     if let Some(expected) = cluster
         && expected != found.cluster
@@ -125,11 +136,15 @@ pub fn check_identity(
     if node != found.node {
         return Err(Failed::OtherNode { dir: dir.to_owned(), found: found.node, expected: node });
     }
-    Ok(found)
+    Ok(Some(found))
 }
 
 /// The cluster has let this node in: from now on the directory belongs to it.
-pub fn keep_identity(_lock: &DataLock, dir: &Path, identity: &Identity) -> Result<(), Failed> {
+pub(super) fn keep_identity(
+    _lock: &DataLock,
+    dir: &Path,
+    identity: &Identity,
+) -> Result<(), Failed> {
     let path = dir.join(IDENTITY_FILE);
     match read(dir, &path)? {
         Some((_, true)) => Ok(()),

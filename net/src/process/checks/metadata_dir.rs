@@ -1,4 +1,5 @@
-//! `metadata.log.dir`: `metadata` in the first log directory is a symbolic link to `metadata` there.
+//! The place of a controller's metadata. One log directory, the *holder*, has the directory `metadata`. With
+//! `metadata.log.dir`, that is a symbolic link to `metadata` there.
 //!
 //! The link is the record of where the metadata is. So a node never begins with empty metadata because
 //! the setting was changed or a disk is not mounted, and tools and older releases find it, too.
@@ -9,22 +10,39 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use coordinator::metadata::directory;
+use engine::env::real::permissions;
 
-use super::{DataLock, Failed, Identity, check_identity};
+use super::data_dir::check_identity;
+use super::log_dirs::recorded_holder;
+use super::{DataLock, Failed, Identity};
 
-/// Links the metadata of `log_dirs[0]` to `wanted`, unless it is stored elsewhere already. Returns the lock of
+/// Whether two paths name one directory that exists.
+pub(super) fn is_same(a: &Path, b: &Path) -> bool {
+    a.canonicalize().is_ok_and(|a| b.canonicalize().is_ok_and(|b| a == b))
+}
+
+/// Whether a log directory has `metadata`, or a link of that name.
+pub(super) fn has_metadata(log_dir: &Path) -> bool {
+    directory(log_dir).symlink_metadata().is_ok()
+}
+
+/// The log directory that has `metadata`. Of several, it is the one that the node used last.
+pub fn metadata_holder(log_dirs: &[PathBuf]) -> Option<PathBuf> {
+    let mut candidates = recorded_holder(log_dirs).into_iter().chain(log_dirs);
+    candidates.find(|dir| has_metadata(dir)).cloned()
+}
+
+/// Links the metadata of the holder `main` to `wanted`, unless it is stored elsewhere already. Returns the lock of
 /// `wanted`, if that is in use and is no log directory.
-pub fn place_metadata(
+pub(super) fn place_metadata(
     _lock: &DataLock,
+    main: &Path,
     log_dirs: &[PathBuf],
     wanted: Option<&Path>,
     identity: &Identity,
 ) -> Result<Option<DataLock>, Failed> {
-    let main = &log_dirs[0];
     let link = directory(main);
     let linked = fs::read_link(&link).ok();
-    let is_same =
-        |a: &Path, b: &Path| a.canonicalize().is_ok_and(|a| b.canonicalize().is_ok_and(|b| a == b));
     let wanted = wanted.filter(|dir| !is_same(dir, main));
     let was_moved = wanted.is_some_and(|dir| directory(dir).is_dir());
     if let Some(dir) = linked.clone().filter(|_| !link.is_dir() && !was_moved) {
@@ -53,16 +71,17 @@ pub fn place_metadata(
     Ok(lock)
 }
 
-/// The directory that holds the metadata of the first log directory `main`, if that is another one.
-pub(crate) fn metadata_home(main: &Path) -> Option<PathBuf> {
-    let target = main.join(fs::read_link(directory(main)).ok()?);
-    target.parent().map(Path::to_owned)
+/// The directory in which the `metadata` of the holder `main` really is.
+pub(super) fn metadata_home(main: &Path) -> PathBuf {
+    let target = fs::read_link(directory(main)).map(|target| main.join(target)).ok();
+    let home = target.as_deref().and_then(|it| it.parent().filter(|home| directory(home) == it));
+    home.unwrap_or(main).to_owned()
 }
 
 /// Creates the target durably before the link: a link without its target stops every start.
 fn create_link(main: &Path, wanted: &Path) -> io::Result<()> {
     let target = directory(&std::path::absolute(wanted)?);
-    fs::create_dir_all(&target)?;
+    permissions::create_dir(&target)?;
     File::open(wanted)?.sync_all()?;
     let new = main.join("metadata.new");
     match fs::remove_file(&new) {
@@ -84,7 +103,8 @@ mod tests {
         let log_dirs = [root.join("data"), root.join("more")];
         let (lock, _more) = (DataLock::take(&log_dirs[0])?, DataLock::take(&log_dirs[1])?);
         let identity = Identity { cluster: "c".into(), node: BrokerId(1) };
-        place_metadata(&lock, &log_dirs, wanted.map(|dir| root.join(dir)).as_deref(), &identity)?;
+        let wanted = wanted.map(|dir| root.join(dir));
+        place_metadata(&lock, &log_dirs[0], &log_dirs, wanted.as_deref(), &identity)?;
         let dir = directory(&log_dirs[0]);
         fs::create_dir_all(&dir).unwrap();
         let real = dir.canonicalize().unwrap();

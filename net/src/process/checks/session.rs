@@ -1,5 +1,6 @@
 //! The data directory's record of this node's runs. It shows which data the last run may have lost,
-//! and whether this directory is the original or a copy. Needs the lock of the directory.
+//! and whether this directory is the original or a copy. Needs the lock of the directory. Each log
+//! directory has the record, and a start continues the newest one.
 //!
 //! A killed process loses no write that the system had accepted; a power cut loses unsynced writes.
 //! The kernel's boot id tells the two apart, because it changes with each boot. A file system that
@@ -12,6 +13,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::controller::{Loss, Past};
@@ -37,7 +39,8 @@ const LOSSES: [(&str, Loss); 3] =
 /// This run of the node in its directory.
 #[derive(Debug)]
 pub struct Session {
-    dir: PathBuf,
+    /// The directories that get the record, each with its [`place`].
+    dirs: Vec<(PathBuf, u32)>,
     noted: Noted,
     /// This run.
     pub run: Incarnation,
@@ -78,7 +81,7 @@ impl Session {
         Session::begin_with(lock, dir, &[], is_alone, random)
     }
 
-    /// The same for a broker that has `more_dirs` beside `dir`.
+    /// Begins a run from the record in `dir`, for a broker that has `more_dirs` beside it.
     pub fn begin_with(
         _lock: &DataLock,
         dir: &Path,
@@ -135,13 +138,31 @@ impl Session {
         if is_alone {
             past.registered();
         }
-        let place = Some(place(dir));
+        let dirs = vec![(dir.to_owned(), place(dir))];
+        let place = Some(dirs[0].1);
         let has_moved = noted.has_moved || is_copy || noted.place.is_some() && noted.place != place;
         let (past, mounts) = (Some(past), Some(mounts));
         let noted = Noted { end: boot, past, mounts, place, has_moved, ..noted };
-        let mut session = Session { dir: dir.to_owned(), noted, run, previous, succeeds };
-        session.write().map_err(failed)?;
-        Ok(session)
+        write(dir, noted.clone()).map_err(failed)?;
+        Ok(Session { dirs, noted, run, previous, succeeds })
+    }
+
+    /// Keeps the record in these directories, too. Durable before this returns.
+    pub(super) fn copy_to(&mut self, lock: &DataLock, dirs: &[PathBuf]) -> Result<(), Failed> {
+        for dir in dirs {
+            if self.dirs.iter().all(|known| known.0 != *dir) {
+                let (place, _room) = (place(dir), Reserve::open(lock, dir));
+                write(dir, Noted { place: Some(place), ..self.noted.clone() })
+                    .map_err(|source| Failed::DataDir { dir: dir.clone(), source })?;
+                self.dirs.push((dir.clone(), place));
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes no more to a directory whose device has failed.
+    pub(super) fn leave(&mut self, dir: &Path) {
+        self.dirs.retain(|known| known.0 != dir);
     }
 
     /// The directory's name, for life.
@@ -163,32 +184,50 @@ impl Session {
     pub fn registered(&mut self, lock: &DataLock) -> io::Result<()> {
         self.noted.past.iter_mut().for_each(Past::registered);
         self.noted.has_moved = false;
-        let _room = Reserve::open(lock, &self.dir);
-        self.write()
+        self.write(lock)
     }
 
     /// Records that the run has ended cleanly: everything is synced.
     pub fn end(mut self, lock: &DataLock) -> io::Result<()> {
         self.noted.end = CLEAN.into();
-        let _room = Reserve::open(lock, &self.dir);
-        self.write()
+        self.write(lock)
     }
 
-    /// Records that the device failed, if it can still be written.
-    pub fn fail(&mut self) {
-        self.noted.end = DEVICE_FAILED.into();
-        if let Err(error) = self.write() {
-            tracing::error!(dir = %self.dir.display(), %error, "the failure could not be noted");
+    /// Records in `dir` that its device failed, if it can still be written.
+    pub(super) fn fail(&self, dir: &Path) {
+        if let Err(error) = write(dir, Noted { end: DEVICE_FAILED.into(), ..self.noted.clone() }) {
+            tracing::error!(dir = %dir.display(), %error, "the failure could not be noted");
         }
     }
 
-    fn write(&mut self) -> io::Result<()> {
-        let noted = &mut self.noted;
-        sealed::replace(&self.dir, SESSION_FILE, |created| {
-            noted.created = created;
-            body(noted)
-        })
+    /// One directory is enough: an earlier record of the same run only makes the next start more careful.
+    fn write(&self, lock: &DataLock) -> io::Result<()> {
+        let each = self.dirs.iter().map(|(dir, place)| {
+            let _room = Reserve::open(lock, dir);
+            write(dir, Noted { place: Some(*place), ..self.noted.clone() })
+        });
+        each.reduce(Result::or).unwrap_or(Ok(()))
     }
+}
+
+fn write(dir: &Path, noted: Noted) -> io::Result<()> {
+    sealed::replace(dir, SESSION_FILE, |created| body(&Noted { created, ..noted }))
+}
+
+fn read(dir: &Path) -> Option<Noted> {
+    parse(&fs::read(dir.join(SESSION_FILE)).ok()?).ok()
+}
+
+/// Whether the record in `dir` says that its device has failed.
+pub(super) fn has_failed(dir: &Path) -> bool {
+    read(dir).is_some_and(|noted| noted.end == DEVICE_FAILED)
+}
+
+/// When the record in `dir` was written, in nanoseconds since 1970; `None`: there is none.
+pub(super) fn written_at(dir: &Path) -> Option<u128> {
+    let modified = fs::metadata(dir.join(SESSION_FILE)).ok()?.modified().ok()?;
+    let modified = modified.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+    Some(read(dir).and_then(|noted| noted.created).unwrap_or(modified))
 }
 
 /// Which start of the machine this is; empty if the system does not say.
@@ -274,7 +313,7 @@ mod tests {
     }
 
     fn tell(session: &mut Session) {
-        let lock = DataLock::take(&session.dir).unwrap();
+        let lock = DataLock::take(&session.dirs[0].0).unwrap();
         session.registered(&lock).unwrap();
     }
 
@@ -285,14 +324,14 @@ mod tests {
     }
 
     fn end(session: Session) {
-        let lock = DataLock::take(&session.dir).unwrap();
+        let lock = DataLock::take(&session.dirs[0].0).unwrap();
         session.end(&lock).unwrap();
     }
 
     /// Simulates a reboot.
     fn reboot(mut session: Session) {
         session.noted.end = "another-start".into();
-        session.write().unwrap();
+        write(&session.dirs[0].0, session.noted).unwrap();
     }
 
     #[test]
@@ -309,9 +348,9 @@ mod tests {
         tell(&mut cut);
         reboot(begin(dir).unwrap());
         end(registered(dir));
-        let mut clean = begin(dir).unwrap();
+        let clean = begin(dir).unwrap();
         assert_eq!((clean.lost(), clean.succeeds), (Loss::Nothing, true));
-        clean.fail();
+        clean.fail(dir);
         let refused = begin(dir).unwrap_err();
         assert!(refused.to_string().contains("session.properties"), "{refused}");
     }
@@ -378,7 +417,7 @@ mod tests {
         let dir = place.path();
         let mut session = begin(dir).unwrap();
         (session.noted.past, session.noted.end) = (None, CLEAN.into());
-        session.write().unwrap();
+        write(dir, session.noted.clone()).unwrap();
         let now = begin(dir).unwrap();
         assert_eq!((now.previous, now.noted.directory), (None, session.noted.directory));
         assert_eq!(now.noted.past.unwrap().lost, Loss::Nothing);

@@ -36,7 +36,13 @@ fn places(world: &World, ids: &[TopicPartition]) -> [usize; 2] {
 #[test]
 fn a_log_directory_that_fails_costs_no_record_and_no_other_partition() {
     each_seed(SEEDS, |seed| {
-        let world = World::new(seed, two);
+        // These brokers keep no metadata in their log directories, so either may fail.
+        let (fails, works) = if seed % 2 == 0 { (1, 0) } else { (0, 1) };
+        let world = World::new(seed, |options| {
+            let mut dirs = log_dirs(&DIRS);
+            dirs.metadata_at = None;
+            options.dirs = Arc::new(dirs);
+        });
         world.sim.run_until(async {
             let ids = world.create(12).await;
             produce_to_all(&world, &ids, -1, b"first").await;
@@ -44,13 +50,13 @@ fn a_log_directory_that_fails_costs_no_record_and_no_other_partition() {
             assert_eq!(places(&world, &ids), [6, 6], "a new one goes where fewest are");
             let disk = world.machine(BROKERS[0]).disk();
             for kind in [OpKind::Write, OpKind::Sync, OpKind::Put] {
-                disk.fail(Fault::eio(kind).under(DIRS[1]));
+                disk.fail(Fault::eio(kind).under(DIRS[fails]));
             }
             // A journal finds out when it is written to; the others know at once.
             let spread = places(&world, &ids);
             let stays = ids.iter().find(|id| {
                 let partition = world.partition(BROKERS[0], **id).expect("it is open");
-                partition.log().dir().starts_with(DIRS[0])
+                partition.log().dir().starts_with(DIRS[works])
             });
             let stays = world.partition(BROKERS[0], *stays.expect("half of them")).expect("open");
             let all_led_here = ids.iter().filter(|id| world.leader(**id) == Some(BROKERS[0]));
@@ -62,7 +68,9 @@ fn a_log_directory_that_fails_costs_no_record_and_no_other_partition() {
                     let _ = world.produce(&mut link, id, 1, b"wakes the journal").await;
                 }
             }
-            world.until("all are in the other directory", || places(&world, &ids) == [12, 0]).await;
+            world
+                .until("all are in the other directory", || places(&world, &ids)[works] == 12)
+                .await;
             assert!(stays.log().is_open(), "what stood there already was not touched");
             produce_to_all(&world, &ids, -1, b"second").await;
             world.settle(&ids).await;

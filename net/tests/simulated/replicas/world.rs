@@ -145,7 +145,9 @@ impl World {
     pub fn begin(&self, id: BrokerId) {
         let options = &self.options[id.0 as usize - 1];
         let all = options.dirs.all.iter().map(|dir| LogDir::new(&dir.path, false));
-        self.begin_with(id, LogDirs::new(all.collect()));
+        let mut dirs = LogDirs::new(all.collect());
+        dirs.metadata_at = options.dirs.metadata_at;
+        self.begin_with(id, dirs);
     }
 
     /// A life that starts with these log directories.
@@ -280,7 +282,7 @@ impl World {
     /// The reason why a broker takes its device for failed.
     pub async fn disk_failure(&self, broker: BrokerId) -> Option<String> {
         let shard = self.lives.borrow()[&broker][0].clone();
-        shard.disk_failure().await
+        shard.disk_failure(0).await
     }
 
     pub async fn sleep(&self, millis: u64) {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use coordinator::cluster::{Cluster, Partition};
@@ -10,7 +10,7 @@ use coordinator::metadata::rebuild::Survivor;
 use coordinator::quorum::Options;
 use engine::env::real::{self, RealEnv, Runtime};
 use engine::ids::BrokerId;
-use net::process::checks::DataLock;
+use net::process::checks::{DataLock, metadata_holder};
 use nix::unistd::{self, Gid, Uid};
 use security::Connector;
 
@@ -39,13 +39,14 @@ impl Rebuild {
         let cluster = config.cluster.as_ref().filter(|it| it.votes);
         let cluster =
             cluster.ok_or("these settings (see --config) are not those of a controller")?;
-        let dir = coordinator::metadata::directory(&config.data_dir);
+        let holder = metadata_holder(&config.log_dirs()).unwrap_or(config.data_dir.clone());
+        let dir = coordinator::metadata::directory(&holder);
         let owner = fs::metadata(dir.join("log"))
             .map_err(|error| format!("{} holds no controller's log: {error}", dir.display()))?;
         let way = Connector::load(&config.security.to_controllers)?;
         become_user(Uid::from_raw(owner.uid()), Gid::from_raw(owner.gid()))?;
-        let _lock = DataLock::take(&config.data_dir)
-            .map_err(|error| format!("stop this node first: {error}"))?;
+        let _lock =
+            DataLock::take(&holder).map_err(|error| format!("stop this node first: {error}"))?;
         let me = config.node_id;
         let (id, voters) = (Some(cluster.id.clone()), cluster.voters.clone());
         let options = Options { cluster: id, voters, ..Options::alone(me) };
@@ -155,7 +156,7 @@ fn named(cluster: &Cluster, fate: &str, holds: impl Fn(&Partition) -> bool) -> O
 fn keep_copy(dir: &Path) -> io::Result<PathBuf> {
     let copy = dir.join(format!("before-rebuild-{}", units::now()));
     for (from, to) in [(dir.to_owned(), copy.clone()), (dir.join("log"), copy.join("log"))] {
-        fs::create_dir(&to)?;
+        fs::DirBuilder::new().mode(real::permissions::DIR_MODE).create(&to)?;
         for entry in fs::read_dir(from)? {
             let entry = entry?;
             if entry.file_type()?.is_file() {

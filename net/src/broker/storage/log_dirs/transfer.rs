@@ -54,7 +54,8 @@ impl<E: Env> Stores<E> {
 
     /// The partition's directory has failed while it was between two shards.
     pub fn has_lost(&self, id: TopicPartition) -> bool {
-        let is_lost = self.place(id).is_some_and(|at| at > 0 && self.has_failed(at));
+        let is_lost =
+            self.place(id).is_some_and(|at| !self.dirs.is_vital(at) && self.has_failed(at));
         if is_lost {
             self.miss(id);
         }

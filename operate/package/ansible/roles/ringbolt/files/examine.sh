@@ -36,5 +36,5 @@ has_data() {
 cat <<EOF
 {"needs_package": $(answer needs_package), "needs_settings": $(answer differs "$staged" "$settings"),
  "runs_replaced_binary": $(answer runs_replaced_binary), "is_unfinished": $(answer test -e "$unfinished"),
- "is_serving": $(answer is_serving), "has_data": $(answer has_data "$@"), "has_data_in_first_dir": $(answer has_data "$1")}
+ "is_serving": $(answer is_serving), "has_data": $(answer has_data "$@")}
 EOF

@@ -8,12 +8,12 @@
       {{ ringbolt_down | map(attribute='host') | join(', ') }}. See `systemctl status ringbolt` there.
     quiet: true
 
-- name: Refuse a first log directory without the node's data
+- name: Refuse log directories without the node's data
   ansible.builtin.assert:
-    that: ringbolt_state.has_data_in_first_dir
+    that: ringbolt_state.has_data
     fail_msg: >-
-      No node was restarted, because {{ ringbolt_log_dirs[0] }} does not hold this node's data.
-      The first of ringbolt_log_dirs must stay the first.
+      No node was restarted, because none of ringbolt_log_dirs holds this node's data:
+      {{ ringbolt_log_dirs | join(', ') }}.
     quiet: true
 
 - name: Refuse an unhealthy cluster
