@@ -16,7 +16,7 @@ use crate::segment::{Segment, log_path};
 /// The bytes that are copied at a time, and that an unreadable block costs.
 const STEP_BYTES: u64 = 128 << 10;
 
-/// What the name of a cut copy says: `LOG.FIRST-END-EPOCH.cut`.
+/// The parts of the name of a cut copy: `LOG.FIRST-END-EPOCH.cut`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CutName {
     /// The offsets of its records.

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engine::ids::{Offset, TopicPartition};
+use engine::log::CutName;
 use engine::time::Instant;
 use engine::wait::Watch;
 use futures_lite::future;
@@ -52,14 +53,10 @@ pub(crate) enum Reason {
 impl Reason {
     /// The reason that the name of a partition's directory gives, if its partition is known.
     fn of_name(name: &str) -> Option<Reason> {
-        let offset = |text: &str| Offset::from_wire(text.parse().ok()?);
         match name.split('.').collect::<Vec<_>>()[..] {
             [_] => Some(Reason::Unassigned),
             [_, .., "stray"] => Some(Reason::Stray),
-            [_, offsets, .., "cut"] => {
-                let mut numbers = offsets.split('-');
-                Some(Reason::Cut(offset(numbers.next()?)?..offset(numbers.next()?)?))
-            }
+            [.., "cut"] => CutName::parse(name).map(|(_, cut)| Reason::Cut(cut.offsets)),
             _ => Kept::parse(name).map(|_| Reason::Damaged),
         }
     }
