@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use engine::checkpoint::Checkpoint;
 use engine::env::Queue;
-use engine::ids::{Offset, TopicPartition};
+use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 
 use super::Partitions;
 use super::proof::{Progress, Unproven};
@@ -28,9 +28,9 @@ struct KeptCopy {
     dir: PathBuf,
     proven: Option<Proven>,
     holdings: Holdings,
-    /// Its checkpoint knows the records below this offset to be committed …
+    /// The records below this offset may have been committed.
     committed: Offset,
-    /// … and has these leader epochs, with their first offsets.
+    /// The leader epochs in its checkpoint, with their first offsets.
     epochs: Vec<(i32, u64)>,
     progress: Progress,
 }
@@ -172,6 +172,11 @@ impl<E: NetEnv> Partitions<E> {
         let is_in_sync = known.isr.len() > 1 && known.isr.contains(&me);
         let is_replica = known.replicas.contains(&me);
         let unsynced = if known.replicas.len() > 1 { Outcome::Waits } else { Outcome::Stuck };
+        // Its checkpoint may be older than the last commits that an unclean election has dropped.
+        let last_epoch = LeaderEpoch(copy.epochs.last().map_or(0, |(epoch, _)| *epoch));
+        if known.leader_epoch.has_leapt_since(last_epoch) {
+            copy.committed = Offset::MAX;
+        }
         drop(image);
         if !is_replica && self.prove_for(id, Some(&copy.dir), &mut copy.progress).await.is_err() {
             return Ok(Outcome::Stuck);
