@@ -77,6 +77,9 @@ pub const UNSYNCED_BY_DEFAULT: &str = "ringbolt.unsynced.by.default";
 /// been compared with others.
 pub const STARTED_UNCLEAN: &str = "ringbolt.started.unclean";
 
+/// Added by the controller to the registration of a run that began without records which the broker had had.
+pub(crate) const LOST_RECORDS: &str = "ringbolt.lost.records";
+
 /// Listed in the same way by a broker whose heartbeats report its log of each partition without a leader. Those of
 /// 0.3.0 report only after a crash or a rebuild of the quorum.
 pub const REPORTS_LOGS: &str = "ringbolt.reports.logs";

@@ -25,10 +25,10 @@ impl PartitionEpoch {
         self.0 >= PARTITION_EPOCH_LEAP && self.0 % PARTITION_EPOCH_LEAP < UNSURE_EPOCHS
     }
 
-    /// The epoch of the next change.
-    pub(crate) fn next(self, has_leader: bool) -> PartitionEpoch {
+    /// The epoch of the next change, which may end the time of being unsure.
+    pub(crate) fn next(self, is_sure: bool) -> PartitionEpoch {
         let next = PartitionEpoch(self.0 + 1);
-        match has_leader && next.is_unsure() {
+        match is_sure && next.is_unsure() {
             true => PartitionEpoch(next.0 - next.0 % PARTITION_EPOCH_LEAP + UNSURE_EPOCHS),
             false => next,
         }
@@ -62,7 +62,8 @@ pub struct Partition {
     pub removing: Replicas,
     /// The leader, if any: a member of `isr` that is not fenced.
     pub leader: Option<BrokerId>,
-    /// The last leader, while there is none, unless that broker came back with an empty directory.
+    /// The last leader, while there is none, unless that broker came back with an empty directory. In an
+    /// [unsure](Partition::is_unsure) partition it may be another replica that is not known to have lost records.
     pub last_leader: Option<BrokerId>,
     /// The leader epoch. Grows with each new leader, leader restart and removal of a replica.
     pub leader_epoch: LeaderEpoch,
@@ -92,7 +93,7 @@ impl Partition {
     }
 
     /// Whether only the logs can tell which replica is complete. That is so from a rebuild of the quorum, or from the
-    /// start of its last complete replica on a copied directory, until it has a leader again.
+    /// return of its last complete replica with a loss that other logs may make up for, until it has a leader again.
     pub fn is_unsure(&self) -> bool {
         self.leader.is_none() && self.epoch.is_unsure()
     }

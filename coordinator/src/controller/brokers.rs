@@ -11,7 +11,7 @@ use super::{
     Controller, Loss, Mutant, Refusal, Registered, Registration, Soft, Why, features, liveness,
     rebuild, relocation,
 };
-use crate::cluster::features::{self as levels, METADATA_VERSION};
+use crate::cluster::features::{self as levels, FeatureRange, LOST_RECORDS, METADATA_VERSION};
 use crate::cluster::{Broker, Cluster, ClusterId, DirectoryId, Incarnation};
 use crate::machine::{Observed, Token};
 use crate::records::Record;
@@ -31,7 +31,7 @@ pub(super) fn register(
     if let Some(known) = cluster.broker(id) {
         rebuild::admit(known, &mut registration)?;
     }
-    let ranges = features::check_ranges(cluster, &registration)?;
+    let mut ranges = features::check_ranges(cluster, &registration)?;
     let lost = match cluster.broker(id) {
         Some(known) => loss(seen, known, &registration),
         None => loss_of_unregistered(&registration),
@@ -40,6 +40,13 @@ pub(super) fn register(
     let is_doubted =
         lost == Loss::Recent && known.is_some_and(|it| is_only_doubted(it, &registration));
     let again = known.filter(|known| known.incarnation == registration.incarnation);
+    let has_lost = match again {
+        Some(again) => again.features.contains_key(LOST_RECORDS),
+        None => lost >= Loss::Recent && !is_doubted && known.is_some(),
+    };
+    if has_lost {
+        ranges.insert(LOST_RECORDS.into(), FeatureRange::OFF);
+    }
     let mut changes = Changes::new(seen);
     if again.is_none()
         && let rest @ Some(_) = changes.return_with(from, id, lost, is_doubted)

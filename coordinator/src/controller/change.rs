@@ -74,6 +74,19 @@ impl Election {
     }
 }
 
+/// What may give a partition a leader again, if a broker returns with a loss and no complete replica is left.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Remedy {
+    /// Whatever would have done so before.
+    Usual,
+    /// A comparison of all logs: the loss is only possible, and this broker's log may be whole.
+    OwnLog,
+    /// A comparison of all logs: each record with acks=all is on a second replica.
+    SecondCopy,
+    /// Only an unclean election: another replica has lost its records, too.
+    Operator,
+}
+
 /// The desired state of a partition.
 pub(super) struct Target {
     pub replicas: Vec<BrokerId>,
@@ -84,8 +97,7 @@ pub(super) struct Target {
     pub leaves: Option<BrokerId>,
     /// How much of this partition the leaving broker has lost.
     pub lost: Loss,
-    /// That loss is only possible. The broker is not counted on, but its log may turn out to be the best.
-    pub is_doubted: bool,
+    pub remedy: Remedy,
     /// The leader epoch is spent: a new one begins, even if the leader stays.
     pub spent: bool,
     /// A broker that leaves is no longer eligible either, unless it is the last of all.
@@ -113,7 +125,7 @@ impl Target {
             removing: partition.removing.to_vec(),
             leaves: None,
             lost: Loss::Nothing,
-            is_doubted: false,
+            remedy: Remedy::Usual,
             spent: false,
             forgotten: false,
             election,
@@ -155,7 +167,7 @@ impl Target {
             self.end_reassignment(|one| Some(one) == elected.leader);
             elr.retain(|one| self.replicas.contains(one));
         }
-        let doubted = self.doubted(before, &holders).filter(|_| elected.leader.is_none());
+        let survivor = self.survivor(before, &holders).filter(|_| elected.leader.is_none());
         let mut after = Partition {
             replicas: self.replicas.as_slice().into(),
             isr: elected.isr.as_slice().into(),
@@ -163,7 +175,7 @@ impl Target {
             adding: list(&self.adding),
             removing: list(&self.removing),
             leader: elected.leader,
-            last_leader: doubted.or(self.last_leader(before, elected.leader)),
+            last_leader: survivor.or(self.last_leader(before, elected.leader)),
             leader_epoch: before.leader_epoch,
             epoch: before.epoch,
         };
@@ -172,8 +184,10 @@ impl Target {
         } else if self.begins_leadership(before, &after) {
             after.leader_epoch.0 += 1;
         }
-        if doubted.is_some() && !before.is_unsure() {
+        if survivor.is_some() && !before.is_unsure() {
             after.epoch = before.epoch.unsure();
+        } else if self.remedy == Remedy::Operator && holders.is_empty() && before.is_unsure() {
+            (after.epoch, after.last_leader) = (before.epoch.next(true), None);
         } else if after == *before {
             return None;
         } else {
@@ -188,12 +202,21 @@ impl Target {
         self.lost != Loss::Nothing && self.leaves == Some(one)
     }
 
-    /// The leaving broker, if it is in doubt and the logs have to decide: it counted as complete, and no sure `holders` remain.
-    fn doubted(&self, before: &Partition, holders: &[BrokerId]) -> Option<BrokerId> {
-        let one = self.leaves.filter(|_| self.is_doubted && self.replicas.len() > 1)?;
+    /// A replica that may have all acknowledged records, if the logs have to decide: the leaving broker has counted as
+    /// complete, and no sure `holders` remain.
+    fn survivor(&self, before: &Partition, holders: &[BrokerId]) -> Option<BrokerId> {
+        let one = self.leaves.filter(|_| self.replicas.len() > 1)?;
         let was_last = before.isr.is_empty() && before.last_leader == Some(one);
-        let has_counted = was_last || before.isr.contains(&one) || before.elr.contains(&one);
-        (has_counted && (holders.is_empty() || before.is_unsure())).then_some(one)
+        let was_complete = before.isr.contains(&one) || before.elr.contains(&one);
+        match self.remedy {
+            Remedy::OwnLog if was_complete || was_last => {
+                (holders.is_empty() || before.is_unsure()).then_some(one)
+            }
+            Remedy::SecondCopy if was_complete && holders.is_empty() => {
+                self.replicas.iter().copied().find(|other| *other != one)
+            }
+            _ => None,
+        }
     }
 
     /// Drops the removing replicas once all that stay are in sync (Kafka's

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 
-use super::change::{Candidates, Election, Target};
+use super::change::{Candidates, Election, Remedy, Target};
 use super::sweeps::Cursor;
-use super::{Controller, Loss, Rules, durability};
+use super::{Controller, Loss, Rules, USUAL_REPLICAS, durability};
+use crate::cluster::features::LOST_RECORDS;
 use crate::cluster::usage::Measure;
 use crate::cluster::{Partition, Topic};
 use crate::machine::Observed;
@@ -114,7 +115,7 @@ impl<'a> Changes<'a> {
         })
     }
 
-    /// A broker begins another session; its last one ended with a loss. See [`Target::is_doubted`].
+    /// A broker begins another session; its last one ended with a loss. If that `is_doubted`, it is only possible.
     #[must_use]
     pub fn return_with(
         &mut self,
@@ -134,10 +135,24 @@ impl<'a> Changes<'a> {
             durability::syncs(seen, broker, durability::flush_messages(&topic.overrides, usual))
         };
         let concerns = |it: &Partition| it.replicas.contains(&broker);
+        let has_lost = |other: &BrokerId| {
+            let known = seen.hard.broker(*other).filter(|_| *other != broker);
+            known.is_some_and(|it| it.features.contains_key(LOST_RECORDS))
+        };
         self.sweep(from, &candidates, concerns, |topic, _, before, rules| {
+            let copies = before.replicas.len() - before.adding.len();
+            let remedy = match lost {
+                Loss::Nothing | Loss::Unsynced => Remedy::Usual,
+                _ if is_doubted => Remedy::OwnLog,
+                _ if before.replicas.iter().any(has_lost) => Remedy::Operator,
+                _ if rules.needs_two_copies && copies >= USUAL_REPLICAS as usize => {
+                    Remedy::SecondCopy
+                }
+                _ => Remedy::Usual,
+            };
             Some(Target {
                 leaves,
-                is_doubted,
+                remedy,
                 lost: match lost {
                     Loss::Unsynced if has_synced(topic) => Loss::Nothing,
                     lost => lost,

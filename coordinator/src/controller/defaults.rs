@@ -70,6 +70,13 @@ impl<'a> Defaults<'a> {
         lowest.flatten().map_or(own, |it| it.max(1) as u32)
     }
 
+    /// Whether no file sets `min.insync.replicas`, so that acks=all needs two of three or more replicas.
+    pub(super) fn need_two_copies(&self) -> bool {
+        self.are_finalized()
+            && !self.config.explicit.min_insync_replicas
+            && self.cluster.brokers().all(|it| value_of(it, DEFAULT_MIN_INSYNC).is_none())
+    }
+
     /// The `min.insync.replicas` of this controller's file, if brokers have to know it. A value of 1 only matters to a
     /// broker that has none.
     pub(super) fn min_insync_to_publish(&self) -> Option<u32> {

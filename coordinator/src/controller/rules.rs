@@ -11,6 +11,8 @@ pub struct Rules {
     /// In-sync replicas that a commit needs; see [`crate::cluster::Partition::min_isr`] for the
     /// effective value.
     pub min_insync_replicas: u32,
+    /// Whether acks=all needs two of three or more replicas, although a commit needs only one.
+    pub needs_two_copies: bool,
     /// Whether a replica that may lack committed records becomes leader when no other is left.
     pub unclean_election: bool,
     /// Whether a replica acknowledges only synced records, so that a power cut loses none. This
@@ -39,6 +41,7 @@ impl Rules {
         Rules {
             min_insync_replicas: minimum
                 .unwrap_or_else(|| Defaults::of(cluster, config).min_insync_replicas()),
+            needs_two_copies: minimum.is_none() && Defaults::of(cluster, config).need_two_copies(),
             unclean_election: own("unclean.leader.election.enable")
                 .map_or(config.unclean_election, |text| text.trim().eq_ignore_ascii_case("true")),
             synced: number("flush.messages").unwrap_or(config.flush_messages) == 1,

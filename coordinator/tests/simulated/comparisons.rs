@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coordinator::cluster::Incarnation;
 use coordinator::cluster::features::{FeatureRange, REPORTS_LOGS};
+use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::config::Config;
 use coordinator::controller::{
     Change, ElectionKind, LogEnd, LogReport, Registration, Reply, Report, Request, Why,
@@ -27,11 +27,12 @@ fn run(broker: i32, number: u128, previous: &[Incarnation]) -> Registration {
 }
 
 /// Three brokers in their first runs, and the topic `t` on all of them.
-fn three(min_isr: &str) -> Alone {
+fn three(min_isr: Option<&str>) -> Alone {
     let mut c = Alone::new(Config::default(), 1);
     (1..=3).for_each(|broker| drop(c.join(run(broker, 1, &[]))));
     assert_eq!(c.create_one(topic("t", 1, 3)), None);
-    assert_eq!(c.alter("t", Change::Edit(vec![set("min.insync.replicas", min_isr)])), None);
+    let edits = Vec::from_iter(min_isr.map(|it| set("min.insync.replicas", it)));
+    assert_eq!(c.alter("t", Change::Edit(edits)), None);
     c
 }
 
@@ -58,7 +59,7 @@ fn elect_unclean(c: &mut Alone) -> Result<i32, Why> {
 
 #[test]
 fn copies_of_the_last_runs_wait_for_all_logs_and_need_no_operator() {
-    let mut c = three("2");
+    let mut c = three(Some("2"));
     c.pass(SESSION, &[]);
     (1..=3).for_each(|broker| drop(c.join(run(broker, 2, &[run_id(broker, 1).copied()]))));
     // The partition itself remembers the doubt.
@@ -73,7 +74,7 @@ fn copies_of_the_last_runs_wait_for_all_logs_and_need_no_operator() {
 
 #[test]
 fn copies_that_have_missed_a_run_wait_for_an_operator() {
-    let mut c = three("2");
+    let mut c = three(Some("2"));
     (1..=3).for_each(|broker| drop(c.join(run(broker, 2, &[run_id(broker, 1)]))));
     c.pass(SESSION, &[]);
     (1..=3).for_each(|broker| drop(c.join(run(broker, 3, &[run_id(broker, 1).copied()]))));
@@ -86,7 +87,7 @@ fn copies_that_have_missed_a_run_wait_for_an_operator() {
 
 #[test]
 fn an_unclean_election_waits_for_each_running_replica_and_leaps_the_epoch() {
-    let mut c = three("1");
+    let mut c = three(Some("1"));
     c.pass(SESSION, &[1]);
     c.pass(SESSION, &[]);
     c.beat(2);
@@ -97,4 +98,34 @@ fn an_unclean_election_waits_for_each_running_replica_and_leaps_the_epoch() {
     assert_eq!(report(&mut c, 3, 9), None);
     assert_eq!(elect_unclean(&mut c), Ok(3));
     assert!(c.partition("t", 0).leader_epoch.has_leapt_since(before));
+}
+
+/// The leader after broker 1 was the last in sync, and the `emptied` have returned with new disks, in that order.
+fn leader_after_losses(min_isr: Option<&str>, emptied: &[i32], end: u64) -> Option<i32> {
+    let mut c = three(min_isr);
+    c.pass(SESSION, &[1]);
+    c.pass(SESSION, &[]);
+    for &broker in emptied {
+        c.join(Registration { directory: DirectoryId(70 + broker as u128), ..run(broker, 2, &[]) });
+    }
+    // A restart must not turn a loss into none.
+    for &broker in emptied {
+        let directory = DirectoryId(70 + broker as u128);
+        c.join(Registration { directory, ..run(broker, 3, &[run_id(broker, 2)]) });
+    }
+    let each = (1..=3).map(|broker| {
+        c.beat(broker);
+        report(&mut c, broker, if emptied.contains(&broker) { 0 } else { end * broker as u64 })
+    });
+    each.last().flatten()
+}
+
+#[test]
+fn the_default_minimum_bears_the_loss_of_one_disk_but_not_of_two() {
+    assert_eq!(leader_after_losses(None, &[1], 5), Some(3));
+    assert!(leader_after_losses(None, &[1], 0).is_some(), "it never had a record");
+    assert_eq!(leader_after_losses(Some("1"), &[1], 5), None);
+    for emptied in [&[1, 2][..], &[2, 1], &[1, 2, 3]] {
+        assert_eq!(leader_after_losses(None, emptied, 5), None, "{emptied:?}");
+    }
 }

@@ -1,3 +1,5 @@
+//! The elections that given reports lead to.
+
 use engine::ids::LeaderEpoch;
 
 use super::*;

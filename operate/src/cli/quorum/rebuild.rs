@@ -129,7 +129,7 @@ fn losses(survivor: &Survivor<RealEnv>, me: BrokerId) -> String {
         named(cluster, "lose all records", is_gone),
         named(
             cluster,
-            "have only a replica that is behind, and lose their newest records",
+            "have only a replica that is behind, and need an unclean election",
             is_behind,
         ),
     ];
