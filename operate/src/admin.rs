@@ -41,7 +41,7 @@ pub use cluster::{Broker, Cluster, Feature, Quorum, Voter};
 pub use configs::{Alter, Config, Resource};
 pub(crate) use copied_offsets::GroupOffsets;
 pub use error::{Error, Result, check};
-pub use examination::{Examination, Loss, PendingTransaction, UnusedCopy};
+pub use examination::{Examination, LostRecords, PendingTransaction, UnusedCopy};
 pub use fetch::{DECODED_BYTES_MAX, FetchOptions, Fetched, Record};
 pub use group_member::GroupMember;
 pub use groups::{Group, GroupListing, Member};

@@ -18,7 +18,7 @@ pub struct Examination {
     /// Why the lists may be incomplete.
     pub unchecked: Option<String>,
     /// The losses that no operator has accepted, 10,000 at most.
-    pub losses: Vec<Loss>,
+    pub losses: Vec<LostRecords>,
     /// The copies that it neither serves nor removes, 10,000 at most.
     pub copies: Vec<UnusedCopy>,
     /// The open transactions of the partitions that it leads: the 1,000 that have been idle longest.
@@ -28,7 +28,7 @@ pub struct Examination {
 /// Records that a partition has lost, or may have lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
-pub struct Loss {
+pub struct LostRecords {
     /// The partition.
     #[serde(flatten)]
     pub id: TopicPartition,
@@ -113,7 +113,7 @@ impl Examination {
     pub(super) fn read(response: &DescribeHealthResponse<'_>) -> Option<Examination> {
         let known = |offset: i64| (offset >= 0).then_some(offset);
         let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-        let losses = response.losses.iter().map(|it| Loss {
+        let losses = response.losses.iter().map(|it| LostRecords {
             id: TopicPartition::new(&it.topic, it.partition),
             first_offset: known(it.first_offset),
             end_offset: known(it.end_offset),
@@ -226,7 +226,7 @@ impl Admin {
     }
 
     /// Has a broker forget losses that its [`Examination`] has named.
-    pub fn accept_losses(&mut self, broker: i32, losses: &[Loss]) -> Result<()> {
+    pub fn accept_losses(&mut self, broker: i32, losses: &[LostRecords]) -> Result<()> {
         let mut request = ClearFindingsRequest::default();
         request.losses = losses.iter().map(|it| it.note.as_str()).collect();
         self.clear_findings(broker, &request).map(drop)

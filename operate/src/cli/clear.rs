@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::output::{Confirm, DRY_RUN, note, progress, table};
 use super::{Connection, Exit, Outcome};
-use crate::admin::{Admin, Error, Examination, Loss, UnusedCopy};
+use crate::admin::{Admin, Error, Examination, LostRecords, UnusedCopy};
 use crate::units::{bytes, count, plural};
 
 /// How long a broker may take to delete its copies.
@@ -71,7 +71,7 @@ impl<T: Serialize> Chosen<T> {
 impl Clear {
     pub(super) fn accept_loss(&self, connection: &Connection) -> Outcome {
         let admin = &mut connection.admin()?;
-        let is_wanted = |it: &Loss| self.selects(&[&it.id.topic], it.id.partition);
+        let is_wanted = |it: &LostRecords| self.selects(&[&it.id.topic], it.id.partition);
         let chosen = self.choose(admin, |it| it.losses, is_wanted)?;
         let rows =
             chosen.iter().map(|(id, it)| [id.to_string(), it.id.to_string(), it.why.clone()]);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::unchecked::{UNCHECKED, unexamined};
 use super::{Finding, Severity};
-use crate::admin::{Certificate, Each, Healing, Loss, PendingTransaction, UnusedCopy};
+use crate::admin::{Certificate, Each, Healing, LostRecords, PendingTransaction, UnusedCopy};
 use crate::units::{bytes, duration, plural};
 
 /// The least time that a certificate has left without a finding, in milliseconds. The alert has the same.
@@ -67,8 +67,8 @@ fn distinct(partitions: impl Iterator<Item = i32>) -> Vec<i32> {
 }
 
 /// `losses` are of one topic.
-fn of_losses(losses: &[Loss]) -> Finding {
-    let Loss { id, why, .. } = &losses[0];
+fn of_losses(losses: &[LostRecords]) -> Finding {
+    let LostRecords { id, why, .. } = &losses[0];
     let text = format!("in {id}, {why}{}", and_more(losses.len()));
     Finding {
         topic: Some(id.topic.clone()),
