@@ -118,7 +118,7 @@ fn unchecked(subject: &str, error: &Error) -> Loss {
 }
 
 impl Admin {
-    /// What a change of settings would delete; nothing if it is harmless. It fails if the cluster would refuse a change
+    /// The losses by a change of settings; none if it is harmless. It fails if the cluster would refuse a change
     /// that is not harmless, so that nobody is asked about that.
     pub(crate) fn losses(
         &mut self,
@@ -177,7 +177,7 @@ impl Admin {
         Ok(losses)
     }
 
-    /// What new defaults do to future topics, and to those that the user may not describe.
+    /// The losses by new defaults in future topics, and in those that the user may not describe.
     fn losses_elsewhere(
         &mut self,
         change: &Change<'_>,
