@@ -352,7 +352,11 @@ fn of_partition(
     adding: &[i32],
 ) -> Option<(Severity, &'static str, &'static str, &'static str)> {
     let Partition { leader, replicas, isr, .. } = partition;
-    if leader.is_none() {
+    if leader.is_none() && isr.is_empty() {
+        let state = "offline, and no replica is known to be complete. Start all brokers. If that \
+            elects no leader, `ringbolt cluster elect --unclean` goes on with the best log";
+        Some((Severity::Critical, "offline", "dead-disk", state))
+    } else if leader.is_none() {
         Some((Severity::Critical, "offline", "dead-disk", "offline, without a leader"))
     } else if replicas.iter().all(|id| isr.contains(id) || adding.contains(id)) {
         None

@@ -57,9 +57,10 @@ impl<E: NetEnv> Partitions<E> {
             {
                 let (partitions, was_blind) = (self.clone(), was_blind(before, after, &image));
                 let have_all_lost = complete(before).is_empty() && before.last_leader.is_none();
+                let is_unsure = before.is_unsure();
                 self.cx.env().spawn(Queue::Replication, async move {
                     let Ok(end) = partitions.get(id).await.map(|it| it.log().end()) else { return };
-                    if was_blind || have_all_lost && end == Offset::ZERO {
+                    if was_blind || have_all_lost && (!is_unsure || end == Offset::ZERO) {
                         let loss = Loss { id, first: Some(end), end: None, cause: Cause::Unclean };
                         partitions.cx.stores.note_losses(partitions.cx.env(), &[loss]).await;
                     }

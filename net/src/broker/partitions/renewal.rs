@@ -122,7 +122,7 @@ impl<E: NetEnv> Partitions<E> {
             let image = self.cx.image();
             let topic = image.topic_by_id(id.topic).map_or("", |it| &*it.name);
             tracing::warn!(%id, "a copy is damaged or lost, and no complete replica runs. Start one. \
-                To go on with an incomplete one, stop each broker that logs an error for it, and run \
+                To go on with the best log that is left, run \
                 `ringbolt cluster elect --unclean -t {topic} -p {}`", id.partition);
         }
         replaced.contains(&id)
