@@ -105,7 +105,10 @@ def trial_beside(server: Server) -> None:
 
         origin = old.json("topic", "describe", "orders")["id"]
         restored = lines(0, 1000) + lines(5000, 5800)
-        records = lambda: {key for key in server.keys("data/") if origin in key}
+
+        def records():
+            return {key for key in server.keys("data/") if origin in key}
+
         before = records()
         old.run("topic", "trim", "orders", "--to-latest", "--yes")
         until(lambda: records() < before, "the deletion of the objects that came after the restore")

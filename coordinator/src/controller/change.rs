@@ -74,10 +74,10 @@ impl Election {
     }
 }
 
-/// What may give a partition a leader again, if a broker returns with a loss and no complete replica is left.
+/// The way to a new leader, if a broker returns with a loss and no complete replica is left.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Remedy {
-    /// Whatever would have done so before.
+    /// The one that the partition had before.
     Usual,
     /// A comparison of all logs: the loss is only possible, and this broker's log may be whole.
     OwnLog,
