@@ -106,7 +106,7 @@ def trial_beside(server: Server) -> None:
         origin = old.json("topic", "describe", "orders")["id"]
         restored = lines(0, 1000) + lines(5000, 5800)
 
-        def records():
+        def records() -> set[str]:
             return {key for key in server.keys("data/") if origin in key}
 
         before = records()
