@@ -241,7 +241,7 @@ pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topi
     let (replicas, min_in_sync) = if alone {
         (1, settings.min_in_sync.map(|_| 1))
     } else {
-        replication_in_cluster(shard, M::TOPIC, &settings)
+        replication_in_cluster(shard, M::TOPIC, settings)
     };
     let overrides = [
         ("cleanup.policy", Some("compact".to_owned())),
