@@ -315,7 +315,12 @@ fn controllers_are_replaced_amid_faults() {
 
 fn with_rebuilds() -> Setup {
     let settings = &[("unclean.recovery.timeout.ms", "1000")];
-    Setup { story: Some(|world| Box::pin(world.lose_trust_in_isr())), settings, ..Setup::default() }
+    Setup {
+        story: Some(|world| Box::pin(world.lose_trust_in_isr())),
+        default_minimum: true,
+        settings,
+        ..Setup::default()
+    }
 }
 
 #[test]

@@ -87,6 +87,8 @@ pub struct Numbers {
     pub uneven: Option<u64>,
     /// Whether partitions move between shards at random. Otherwise their placement is fixed.
     pub shards_move: bool,
+    /// Whether no file sets `min.insync.replicas`. Otherwise it is 2.
+    pub has_default_minimum: bool,
     /// Settings beyond the usual ones.
     pub settings: &'static [(&'static str, &'static str)],
     /// The numbers for tiered storage, if the run has a bucket.
@@ -115,6 +117,7 @@ impl Numbers {
             has_names: false,
             uneven: None,
             shards_move: false,
+            has_default_minimum: false,
             settings: &[],
             tiers: None,
             mutant,
@@ -262,9 +265,11 @@ impl Machine {
             ("controller.listener.names", "CONTROLLER".to_owned()),
             ("listeners", listeners.join(",")),
             ("default.replication.factor", "3".to_owned()),
-            ("min.insync.replicas", "2".to_owned()),
             ("log.dirs", self.data()),
         ];
+        if !self.numbers.has_default_minimum {
+            settings.push(("min.insync.replicas", "2".to_owned()));
+        }
         if self.role.serves() {
             settings.push(("inter.broker.listener.name", "REPLICATION".to_owned()));
         }

@@ -141,6 +141,8 @@ pub struct Setup {
     pub story: Option<Story>,
     /// A classic member never uses the id that it was given. Faults alone seldom cause that.
     pub loses_id: bool,
+    /// No file sets `min.insync.replicas`.
+    pub default_minimum: bool,
     /// More settings for every node of a cluster.
     pub settings: &'static [(&'static str, &'static str)],
     pub mutant: Option<Mutant>,

@@ -10,12 +10,12 @@ use coordinator::metadata::rebuild::Survivor;
 use coordinator::quorum::Options;
 use engine::env::sim::End;
 use engine::ids::BrokerId;
-use net::wire::describe_configs::RESOURCE_TOPIC;
+use net::wire::describe_configs::RESOURCE_BROKER;
 
 use super::machine::{Machine, Role};
 use super::operator::Operator;
 use super::oracle::{Invariant, Kept, broken};
-use super::world::{TOPICS, World};
+use super::world::World;
 
 /// The source of this operator's random numbers.
 const STREAM: u32 = 2_300;
@@ -24,9 +24,11 @@ impl World {
     pub async fn lose_trust_in_isr(&self) -> Kept {
         let member = self.member_on(&self.sim.node(), STREAM, "operator-3");
         let operator = Operator { member, random: self.sim.workload(u64::from(STREAM)) };
-        let bears_lost_disk = self.random.chance(1, 2);
-        if !bears_lost_disk {
-            operator.set_minimum("1").await?;
+        let minimum = [None, Some("1"), Some("2")][self.random.below(3) as usize];
+        // Otherwise consumers may have read records that only one replica has.
+        let bears_lost_disk = minimum == Some("2");
+        if let Some(minimum) = minimum {
+            operator.set_minimum(minimum).await?;
             self.in_sync().await?;
         }
         for _ in 0..self.random.below(4) {
@@ -37,6 +39,7 @@ impl World {
             false => self.rebuild_quorum(bears_lost_disk).await?,
         }
         self.in_sync().await?;
+        // The faults that follow may empty a disk.
         operator.set_minimum("2").await
     }
 
@@ -183,12 +186,8 @@ impl World {
 
 impl Operator {
     async fn set_minimum(&self, minimum: &str) -> Kept {
-        for topic in &TOPICS {
-            let set = async || {
-                self.set(RESOURCE_TOPIC, topic.name, "min.insync.replicas", Some(minimum)).await
-            };
-            self.member.insist(set).await?;
-        }
-        Ok(())
+        let set =
+            async || self.set(RESOURCE_BROKER, "", "min.insync.replicas", Some(minimum)).await;
+        self.member.insist(set).await
     }
 }

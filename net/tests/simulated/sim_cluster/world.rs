@@ -214,6 +214,7 @@ impl World {
         numbers.single = setup.is_single.then(|| Limits::draw(&random));
         (numbers.is_secure, numbers.has_racks) = (is_secure, setup.racks);
         (numbers.settings, numbers.shards_move) = (setup.settings, setup.shards_move);
+        numbers.has_default_minimum = setup.default_minimum;
         numbers.tiers = setup.tiers.then(|| TierNumbers::draw(&sim.workload(TIER_STREAM)));
         if setup.lasting {
             // A leader tells a silent follower from a slow one only after several fetches.
