@@ -5,7 +5,7 @@ use std::fmt;
 
 use engine::ids::{BrokerEpoch, BrokerId, Offset, TopicId};
 
-use super::features::FeatureRange;
+use super::features::{FeatureRange, LOST_RECORDS};
 
 macro_rules! random_id {
     ($(#[doc = $doc:literal])+ $name:ident) => {
@@ -98,6 +98,11 @@ pub struct Broker {
 }
 
 impl Broker {
+    /// Whether its present run began without records that it had had.
+    pub fn has_lost_records(&self) -> bool {
+        self.features.contains_key(LOST_RECORDS)
+    }
+
     /// Whether it may lead and join: neither fenced nor in controlled shutdown.
     pub fn is_active(&self) -> bool {
         !self.fenced && self.stopping.is_none()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use engine::ids::{BrokerEpoch, BrokerId, Offset};
 use engine::mutants::armed;
 
-use super::changes::Changes;
+use super::changes::{Changes, Returning};
 use super::sweeps::{Cursor, Task};
 use super::{
     Controller, Loss, Mutant, Refusal, Registered, Registration, Soft, Why, features, liveness,
@@ -41,15 +41,18 @@ pub(super) fn register(
         lost == Loss::Recent && known.is_some_and(|it| is_only_doubted(it, &registration));
     let again = known.filter(|known| known.incarnation == registration.incarnation);
     let has_lost = match again {
-        Some(again) => again.features.contains_key(LOST_RECORDS),
+        Some(again) => again.has_lost_records(),
         None => lost >= Loss::Recent && !is_doubted && known.is_some(),
     };
     if has_lost {
         ranges.insert(LOST_RECORDS.into(), FeatureRange::OFF);
     }
+    let unheard = cluster.brokers().filter(|it| !it.fenced && !soft.has_heartbeat(it));
+    let returning =
+        Returning { broker: id, lost, is_doubted, unheard: unheard.map(|it| it.id).collect() };
     let mut changes = Changes::new(seen);
     if again.is_none()
-        && let rest @ Some(_) = changes.return_with(from, id, lost, is_doubted)
+        && let rest @ Some(_) = changes.return_with(from, &returning)
     {
         changes.record(records);
         known.into_iter().for_each(|known| liveness::exclude(known, records));

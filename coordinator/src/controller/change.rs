@@ -87,6 +87,25 @@ pub(super) enum Remedy {
     Operator,
 }
 
+impl Remedy {
+    /// The remedy if `broker` has certainly lost its records of a partition.
+    pub fn after_loss(
+        cluster: &Cluster,
+        broker: BrokerId,
+        partition: &Partition,
+        rules: &Rules,
+    ) -> Remedy {
+        let mut others = partition.replicas.iter().filter(|one| **one != broker);
+        if others.any(|one| cluster.broker(*one).is_some_and(|it| it.has_lost_records())) {
+            Remedy::Operator
+        } else if rules.keeps_second_copy(partition) {
+            Remedy::SecondCopy
+        } else {
+            Remedy::Usual
+        }
+    }
+}
+
 /// The desired state of a partition.
 pub(super) struct Target {
     pub replicas: Vec<BrokerId>,

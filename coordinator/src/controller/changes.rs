@@ -7,8 +7,7 @@ use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 
 use super::change::{Candidates, Election, Remedy, Target};
 use super::sweeps::Cursor;
-use super::{Controller, Loss, Rules, USUAL_REPLICAS, durability};
-use crate::cluster::features::LOST_RECORDS;
+use super::{Controller, Loss, Rules, durability};
 use crate::cluster::usage::Measure;
 use crate::cluster::{Partition, Topic};
 use crate::machine::Observed;
@@ -16,6 +15,17 @@ use crate::records::Record;
 
 /// A step of a sweep looks at so many partitions for each that it may change. A change costs far more than that.
 const LOOKS_PER_CHANGE: usize = 32;
+
+/// A broker that begins another session.
+pub(super) struct Returning {
+    pub broker: BrokerId,
+    /// The loss with which its last one has ended.
+    pub lost: Loss,
+    /// That loss is only possible.
+    pub is_doubted: bool,
+    /// The brokers that count as alive, but have sent this controller no heartbeat.
+    pub unheard: Vec<BrokerId>,
+}
 
 /// Partitions as they will be.
 pub(super) struct Changes<'a> {
@@ -115,15 +125,10 @@ impl<'a> Changes<'a> {
         })
     }
 
-    /// A broker begins another session; its last one ended with a loss. If that `is_doubted`, it is only possible.
+    /// A broker begins another session.
     #[must_use]
-    pub fn return_with(
-        &mut self,
-        from: &Cursor,
-        broker: BrokerId,
-        lost: Loss,
-        is_doubted: bool,
-    ) -> Option<Cursor> {
+    pub fn return_with(&mut self, from: &Cursor, returning: &Returning) -> Option<Cursor> {
+        let &Returning { broker, lost, is_doubted, ref unheard } = returning;
         let seen = self.seen;
         if seen.hard.usage().of(Measure::Load(broker)) == 0 {
             return None;
@@ -135,30 +140,28 @@ impl<'a> Changes<'a> {
             durability::syncs(seen, broker, durability::flush_messages(&topic.overrides, usual))
         };
         let concerns = |it: &Partition| it.replicas.contains(&broker);
-        let has_lost = |other: &BrokerId| {
-            let known = seen.hard.broker(*other).filter(|_| *other != broker);
-            known.is_some_and(|it| it.features.contains_key(LOST_RECORDS))
-        };
         self.sweep(from, &candidates, concerns, |topic, _, before, rules| {
-            let copies = before.replicas.len() - before.adding.len();
+            let lost = match lost {
+                Loss::Unsynced if has_synced(topic) => Loss::Nothing,
+                lost => lost,
+            };
             let remedy = match lost {
                 Loss::Nothing | Loss::Unsynced => Remedy::Usual,
                 _ if is_doubted => Remedy::OwnLog,
-                _ if before.replicas.iter().any(has_lost) => Remedy::Operator,
-                _ if rules.needs_two_copies && copies >= USUAL_REPLICAS as usize => {
-                    Remedy::SecondCopy
-                }
-                _ => Remedy::Usual,
+                _ => Remedy::after_loss(seen.hard, broker, before, rules),
             };
-            Some(Target {
-                leaves,
-                remedy,
-                lost: match lost {
-                    Loss::Unsynced if has_synced(topic) => Loss::Nothing,
-                    lost => lost,
-                },
-                ..Target::of(before, Election::by(rules), seen.config.mutant)
-            })
+            let mut target = Target::of(before, Election::by(rules), seen.config.mutant);
+            // No replica stays eligible here, so the last in sync should be one that is known to run.
+            let is_back_or_unheard = |one: &BrokerId| *one == broker || unheard.contains(one);
+            if lost == Loss::Nothing
+                && rules.keeps_second_copy(before)
+                && before.isr.len() == 2
+                && before.isr.contains(&broker)
+                && before.isr.iter().all(is_back_or_unheard)
+            {
+                target.isr = vec![broker];
+            }
+            Some(Target { leaves, remedy, lost, ..target })
         })
     }
 

@@ -92,8 +92,9 @@ impl<'a> Comparison<'a> {
             self.is_complete(*one) && (log.end > Offset::ZERO || !has_records)
         };
         let witnesses = self.logs().filter(is_witness).count();
-        // Empty logs on emptied disks would begin the partition anew without a word.
-        let has_survivor = has_records || !isr.is_empty() || last_leader.is_some();
+        // Empty logs on emptied disks would begin the partition anew without a word. Two lost logs may have had both copies.
+        let has_survivor = !isr.is_empty()
+            || (has_records || last_leader.is_some()) && self.logs().count() + 1 >= replicas.len();
         self.best()
             .filter(|_| witnesses > replicas.len() - min_isr || self.has_all() && has_survivor)
     }

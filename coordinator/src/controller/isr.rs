@@ -4,7 +4,7 @@
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use engine::mutants::armed;
 
-use super::change::{Candidates, Election, Target};
+use super::change::{Candidates, Election, Remedy, Target};
 use super::changes::Changes;
 use super::report::DirState;
 use super::reports::Reports;
@@ -128,9 +128,13 @@ pub(super) fn lose(
         };
         let rules = Rules::of(topic, seen.hard, seen.config);
         let election = if are_gone { Election::by(&rules) } else { Election::Usual };
+        let remedy = match are_gone {
+            true => Remedy::after_loss(seen.hard, broker, before, &rules),
+            false => Remedy::Usual,
+        };
         let settle = |spent| {
             let target = Target::of(before, election, seen.config.mutant);
-            Target { leaves: Some(broker), lost: Loss::Everything, spent, ..target }
+            Target { leaves: Some(broker), lost: Loss::Everything, remedy, spent, ..target }
                 .settle(before, &rules, &others)
         };
         let Some(after) = settle(true) else { continue };

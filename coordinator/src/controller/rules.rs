@@ -1,7 +1,7 @@
 //! The topic settings that the controller uses.
 
-use super::Defaults;
-use crate::cluster::{Cluster, Overrides, Topic};
+use super::{Defaults, USUAL_REPLICAS};
+use crate::cluster::{Cluster, Overrides, Partition, Topic};
 use crate::config::Config;
 use engine::config::setting;
 
@@ -26,6 +26,12 @@ impl Rules {
     /// nodes' start-up settings. Overrides were validated when they were set.
     pub fn of(topic: &Topic, cluster: &Cluster, config: &Config) -> Rules {
         Rules::under(topic, cluster.broker_overrides(None), cluster, config)
+    }
+
+    /// Whether each record that acks=all has acknowledged in this partition is on two replicas, though none is ever eligible.
+    pub(super) fn keeps_second_copy(&self, partition: &Partition) -> bool {
+        let replicas = partition.replicas.len() - partition.adding.len();
+        self.needs_two_copies && replicas >= USUAL_REPLICAS as usize
     }
 
     /// The same, with `usual` as the cluster-wide settings.

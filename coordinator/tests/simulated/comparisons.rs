@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coordinator::cluster::features::{FeatureRange, REPORTS_LOGS};
+use coordinator::cluster::features::{FeatureRange, REPORTS_LOGS, STARTED_UNCLEAN};
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::config::Config;
 use coordinator::controller::{
@@ -128,4 +128,36 @@ fn the_default_minimum_bears_the_loss_of_one_disk_but_not_of_two() {
     for emptied in [&[1, 2][..], &[2, 1], &[1, 2, 3]] {
         assert_eq!(leader_after_losses(None, emptied, 5), None, "{emptied:?}");
     }
+}
+
+#[test]
+fn two_brokers_that_return_to_a_new_controller_do_not_wait_for_the_third() {
+    let mut c = three(None);
+    c.soft = Default::default();
+    for broker in [1, 2] {
+        let mut crashed = run(broker, 2, &[run_id(broker, 1)]);
+        crashed.features.insert(STARTED_UNCLEAN.into(), FeatureRange::OFF);
+        c.join(crashed);
+    }
+    c.pass(SESSION, &[1, 2]);
+    assert_eq!([(1, 9), (2, 7)].map(|(broker, end)| report(&mut c, broker, end)), [None, Some(1)]);
+}
+
+#[test]
+fn the_second_copy_leads_when_the_last_replica_finds_its_files_gone() {
+    let mut c = three(None);
+    c.pass(SESSION, &[1]);
+    let (broker, topic) =
+        (c.cluster.broker(BrokerId(1)).unwrap().clone(), c.cluster.topic("t").unwrap().id);
+    let partitions = vec![TopicPartition { topic, partition: PartitionIndex(0) }];
+    c.ask(Request::LostReplicas {
+        broker: broker.id,
+        epoch: broker.epoch,
+        partitions,
+        are_gone: true,
+    });
+    c.beat(2);
+    c.beat(3);
+    let leaders = [(1, 0), (2, 7), (3, 9)].map(|(broker, end)| report(&mut c, broker, end));
+    assert_eq!(leaders, [None, None, Some(3)]);
 }

@@ -371,7 +371,7 @@ impl<E: NetEnv> Partitions<E> {
         let _ = self.cx.phase.prepared.reach(1).await;
         if self.cx.stores.is_missed(id, me) {
             opening.end(Place::Offline("its log directory is offline".into()));
-            self.renew_soon(id);
+            self.on_missed(id, partition.replicas.len());
             return Ok(());
         }
         let (config, name) = (Rc::new(self.cx.log_config(&topic)), topic.name.clone());

@@ -35,6 +35,20 @@ impl<E: NetEnv> Partitions<E> {
         self.begin_renewal(id, Defect::Damaged);
     }
 
+    /// The copy of a partition with so many `replicas` was in a log directory that is missing or has failed.
+    pub(super) fn on_missed(self: &Rc<Self>, id: TopicPartition, replicas: usize) {
+        if replicas > 1 {
+            // As a leader in name only, it would keep the other replicas from being elected.
+            return self.begin_renewal(id, Defect::Gone);
+        }
+        // A failed directory has a finding of its own.
+        if !self.cx.stores.dirs.all.iter().any(|dir| dir.has_failed()) {
+            let why = "it is offline, because the log directory with its only copy is missing";
+            self.cx.options().metrics.health.damaged().insert(id, why.into());
+        }
+        self.renew_soon(id);
+    }
+
     pub(super) fn begin_renewal(self: &Rc<Self>, id: TopicPartition, defect: Defect) {
         if self.cx.options().quorum.is_none() || !self.damaged.borrow_mut().insert(id) {
             return;
