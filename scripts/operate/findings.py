@@ -111,6 +111,33 @@ def trial_alone() -> None:
         ok("the files of an unknown topic are named, and can be discarded")
 
 
+def trial_second_disk() -> None:
+    with Cluster(1, {}, dirs=2) as cluster:
+        node = cluster[1]
+        second, backup, away = node.dirs[1], cluster.home / "backup", cluster.home / "away"
+        cluster.run("topic", "create", "hits", "-p", 2)
+        for partition in 0, 1:
+            cluster.run("produce", "hits", "-p", partition, input="one\n")
+        node.stop()
+        shutil.copytree(second, backup)
+        second.rename(away)
+        node.start()
+        assert "only copy is missing" in finding(cluster, "replica-damaged")["text"]
+        node.stop()
+        shutil.rmtree(second)
+        away.rename(second)
+        node.start()
+        until(lambda: not kinds(cluster), "health")
+        ok("partitions whose only directory is missing are named until it is back")
+
+        node.stop()
+        shutil.rmtree(second)
+        backup.rename(second)
+        node.start()
+        end(cluster, finding(cluster, "records-lost"))
+        ok("one directory that is put back from a backup counts as a loss")
+
+
 def trial_certificate() -> None:
     cluster = Cluster()
     key = cluster.home / "node.pem"
@@ -267,5 +294,5 @@ def trial_quorum() -> None:
 
 
 if __name__ == "__main__":
-    for trial in sys.argv[1:] or ["alone", "certificate", "replicas", "transactions", "quorum"]:
+    for trial in sys.argv[1:] or ["alone", "second_disk", "certificate", "replicas", "transactions", "quorum"]:
         globals()[f"trial_{trial}"]()

@@ -133,6 +133,8 @@ def early_replacements() -> None:
         run("quorum", "add", *(node.controller for node in lost), "--config", survivor.config)
         until(lambda: numbers(cluster, "hits") == list(range(1, 101)), "all records")
         ok("replacements that have run before the rebuild join with their new directories")
+        until(lambda: "any records from offset 100 on may be lost" in cluster.run("cluster", "status"), "a finding")
+        ok("with two of three disks gone, the status says that the last records may be lost")
 
 
 main()

@@ -89,7 +89,7 @@ impl<E: NetEnv> Lifecycle<E> {
             rack: options.broker.rack.clone(),
             cluster: Some(options.cluster.clone()),
         };
-        if shard.phase.has_lost_records.get() {
+        if shard.phase.has_lost_records.get() || shard.stores.dirs.has_rollback {
             registration.lost = registration.lost.max(Loss::Recent);
         }
         if quorum.is_some() && shard.phase.has_crashed.get() {

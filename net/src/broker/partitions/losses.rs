@@ -34,6 +34,13 @@ fn was_blind(before: &Partition, after: &Partition, image: &Image) -> bool {
     lacked_witnesses && !before.is_unsure() && after.epoch.0 == before.epoch.0 + 1
 }
 
+/// Whether an unsure partition has lost so many logs that the others need not have its last records.
+fn lacks_both_copies(partition: &Partition, image: &Image) -> bool {
+    let has_lost = |one: &&BrokerId| image.broker(**one).is_some_and(|it| it.has_lost_records());
+    let lost = partition.replicas.iter().filter(has_lost).count();
+    partition.is_unsure() && lost >= (partition.replicas.len() - 1).min(2)
+}
+
 impl<E: NetEnv> Partitions<E> {
     /// Notes this shard's replicas that go on although they may lack acknowledged records.
     pub(crate) fn note_losses(self: &Rc<Self>, delta: &Delta) {
@@ -53,9 +60,11 @@ impl<E: NetEnv> Partitions<E> {
                 && before.leader.is_none()
                 && after.leader == Some(me)
                 && before.replicas.len() > 1
-                && !complete(before).contains(&me)
+                && (!complete(before).contains(&me) || lacks_both_copies(before, &image))
             {
-                let (partitions, was_blind) = (self.clone(), was_blind(before, after, &image));
+                let partitions = self.clone();
+                let was_blind =
+                    was_blind(before, after, &image) || lacks_both_copies(before, &image);
                 let have_all_lost = complete(before).is_empty() && before.last_leader.is_none();
                 let is_unsure = before.is_unsure();
                 self.cx.env().spawn(Queue::Replication, async move {

@@ -148,6 +148,8 @@ pub struct LogDirs {
     pub all: Vec<LogDir>,
     /// A directory that held partitions is missing.
     pub lacks: bool,
+    /// A directory is an older copy of itself.
+    pub(crate) has_rollback: bool,
     /// The one of `all` that holds the metadata; `None`: it is elsewhere, or this node is no controller.
     pub metadata_at: Option<usize>,
     /// The `metadata.log.dir`, if that is none of `all`. It is only watched.
@@ -164,7 +166,16 @@ impl LogDirs {
     /// `all` lists every directory that the broker ever had. The first holds the metadata.
     pub fn new(all: Vec<LogDir>) -> LogDirs {
         let (losses, missed, looked) = Default::default();
-        LogDirs { all, lacks: false, metadata_at: Some(0), metadata: None, losses, missed, looked }
+        LogDirs {
+            all,
+            lacks: false,
+            has_rollback: false,
+            metadata_at: Some(0),
+            metadata: None,
+            losses,
+            missed,
+            looked,
+        }
     }
 
     /// The directory that holds the metadata.

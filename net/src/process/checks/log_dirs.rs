@@ -86,6 +86,8 @@ pub(super) struct DirList {
     is_kept: bool,
     /// No directory shows that a node has run there.
     is_new: bool,
+    /// A directory has missed a run that used it.
+    has_rollback: bool,
 }
 
 impl DirList {
@@ -108,6 +110,7 @@ impl DirList {
         let mut dirs = DirList {
             is_kept: paths.len() > 1 || stored.is_some(),
             is_new: source.is_none() && !has_notes,
+            has_rollback: false,
             list: stored.unwrap_or_default(),
             opened: Vec::new(),
         };
@@ -173,7 +176,9 @@ impl DirList {
         let listed = match known.zip(note.as_ref()) {
             Some((at, note)) => {
                 // The session finds out whether its own directory is a copy.
-                if note.is_copy && !is_source || !dirs[at].runs.contains(&note.run) {
+                let has_missed_run = !dirs[at].runs.contains(&note.run);
+                self.has_rollback |= has_missed_run;
+                if note.is_copy && !is_source || has_missed_run {
                     tracing::warn!(dir = %path.display(), "a log directory is an older copy: the broker \
                         copies from others what it may lack");
                     *is_old = true;
@@ -332,6 +337,7 @@ impl DirList {
             dir
         });
         let mut dirs = LogDirs::new(all.collect());
+        dirs.has_rollback = self.has_rollback;
         dirs.lacks = self.list.dirs.iter().any(|it| it.state.is_missed() && !self.is_there(it.id));
         dirs
     }
