@@ -217,7 +217,12 @@ def trial_faults() -> None:
             reader.assign([ck.TopicPartition(TOPIC, 0, 0)])
             until(lambda kind=kind: not reader.consume(1, 0.2) and kind in kinds(cluster), kind)
             assert file.name in cluster.run("cluster", "status")
+        reader.unassign()
+        cluster[1].kill()
+        cluster[1].start()
+        assert "object-missing" in kinds(cluster), "a restart is no repair"
         file.write_bytes(intact)
+        reader.assign([ck.TopicPartition(TOPIC, 0, 0)])
         assert until(lambda: reader.consume(1, 0.5))[0].value() == b"one" and not kinds(cluster)
         reader.close()
         ok("a damaged or missing object is named and never served, and its consumer goes on when it is back")

@@ -27,6 +27,7 @@ use crate::policy::{Policy, Settings, Sizes};
 use crate::remote::{Access, Figures, Rate, Remote};
 
 mod arrivals;
+mod bad_objects;
 mod commit;
 mod evict;
 mod lead;
@@ -73,7 +74,7 @@ pub struct Archive {
     upload_time: Cell<Duration>,
     manifests: RefCell<metadata::Manifests>,
     /// The objects that it has reported as bad.
-    bad: RefCell<BTreeMap<String, metadata::Need>>,
+    bad: RefCell<BTreeMap<String, crate::remote::Need>>,
     cache: reads::Cache,
 }
 

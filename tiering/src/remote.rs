@@ -23,6 +23,7 @@ mod faults;
 mod retry;
 
 use faults::Faults;
+pub(crate) use faults::Need;
 
 /// A request that is still being repeated after this time is shown as a fault.
 const SHOWN_AFTER: Duration = Duration::from_secs(5);
@@ -264,8 +265,13 @@ impl Remote {
     }
 
     /// Notes that an entry leads to an object which is missing or damaged. Returns whether there is room for the note.
-    pub(crate) fn on_bad_object(&self, key: &str, fault: &Fault) -> bool {
-        self.lock().on_bad_object(key, fault)
+    pub(crate) fn on_bad_object(&self, key: &str, fault: &Fault, need: Need) -> bool {
+        self.lock().on_bad_object(key, fault, need)
+    }
+
+    /// The noted objects, by key.
+    pub(crate) fn bad_objects(&self) -> std::collections::BTreeMap<String, (Fault, Need)> {
+        self.lock().by_key.clone()
     }
 
     /// The bytes that were bad have been read, or are not needed any more.

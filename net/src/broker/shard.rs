@@ -35,6 +35,7 @@ use crate::transport::inbox::Spare;
 
 pub(crate) mod audit;
 pub(crate) mod background;
+mod bad_objects;
 pub mod calls;
 pub(crate) mod decide;
 pub mod forwarded;

@@ -15,7 +15,7 @@ use crate::bucket::{Cause, Fault};
 use crate::divergence;
 use crate::format::{self, PRODUCERS_MAGIC};
 use crate::manifest::{Manifest, Object};
-use crate::remote::damaged;
+use crate::remote::{Need, damaged};
 
 /// Manifests and pages by key. They never change.
 #[derive(Default)]
@@ -44,15 +44,6 @@ impl Manifests {
             self.bytes -= manifest.memory_bytes();
         }
     }
-}
-
-/// Why a partition needs an object.
-#[derive(Clone, Copy)]
-pub(super) enum Need {
-    /// This version of its entry leads to it.
-    Version(TopicPartition, Offset),
-    /// It has records up to this offset.
-    Below(TopicPartition, Offset),
 }
 
 /// A position among the objects of a manifest.
@@ -219,14 +210,16 @@ impl Archive {
                 self.bad.borrow_mut().remove(name);
                 self.remote.on_good_object(name);
             }
-            Err(fault) if fault.cause.is_of_object() && self.lasts(need) => {
-                if self.remote.on_bad_object(name, fault) {
-                    self.bad.borrow_mut().insert(name.into(), need);
-                }
-            }
+            Err(fault) if fault.cause.is_of_object() => self.report_bad_object(name, fault, need),
             Err(_) => {}
         }
         got
+    }
+
+    pub(super) fn report_bad_object(&self, name: &str, fault: &Fault, need: Need) {
+        if self.lasts(need) && self.remote.on_bad_object(name, fault, need) {
+            self.bad.borrow_mut().insert(name.into(), need);
+        }
     }
 
     fn lasts(&self, need: Need) -> bool {

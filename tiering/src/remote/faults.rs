@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinator::cluster::tiers::TierMutant;
+use engine::ids::{Offset, TopicPartition};
 use engine::mutants::is_active;
 use engine::time::Instant;
 
@@ -15,6 +16,15 @@ use crate::bucket::{Cause, Fault, Operation};
 /// Throttling comes between successes, so only one after this time ends it.
 const THROTTLED_FOR: Duration = Duration::from_secs(60);
 const BAD_OBJECTS_MAX: usize = 100;
+
+/// Why a partition needs an object.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Need {
+    /// This version of its entry leads to it.
+    Version(TopicPartition, Offset),
+    /// It has records up to this offset.
+    Below(TopicPartition, Offset),
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Faults {
@@ -25,7 +35,7 @@ pub(super) struct Faults {
     /// The top directory of the get that has failed.
     pub failed_dir: String,
     /// The bad objects that entries lead to.
-    by_key: BTreeMap<String, Fault>,
+    pub by_key: BTreeMap<String, (Fault, Need)>,
     /// The partitions whose bucket is ahead, by shard.
     pub ahead: BTreeMap<usize, Vec<Fault>>,
     /// Why the offsets of groups are not saved.
@@ -36,7 +46,7 @@ impl Faults {
     /// One for each cause of failed requests, for each bad object, and for each topic that is held up.
     pub fn all(&self) -> Vec<Fault> {
         let of_requests = self.by_kind.iter().flatten().map(|(fault, _)| (fault.cause, fault));
-        let others = self.by_key.values().chain(self.ahead.values().flatten());
+        let others = self.by_key.values().map(|it| &it.0).chain(self.ahead.values().flatten());
         let all = BTreeMap::from_iter(of_requests).into_values().chain(others);
         let mut all = Vec::from_iter(all.chain(&self.of_offsets).cloned());
         // Several blocks of one object may be bad, and several partitions of one topic.
@@ -85,9 +95,9 @@ impl Faults {
     }
 
     /// Returns whether there is room for the note.
-    pub fn on_bad_object(&mut self, key: &str, fault: &Fault) -> bool {
+    pub fn on_bad_object(&mut self, key: &str, fault: &Fault, need: Need) -> bool {
         let has_room = self.by_key.len() < BAD_OBJECTS_MAX || self.by_key.contains_key(key);
-        if has_room && self.by_key.insert(key.into(), fault.clone()).is_none() {
+        if has_room && self.by_key.insert(key.into(), (fault.clone(), need)).is_none() {
             tracing::error!(%fault, "an object in the bucket is bad");
         }
         has_room

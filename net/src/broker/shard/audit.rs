@@ -113,11 +113,15 @@ pub(super) async fn run<E: NetEnv>(shard: Shard<E>) {
     let rounds = async {
         // Without an image, each topic would look deleted.
         let _ = shard.metadata.image_offset.reach(1).await;
+        let mut bad_objects = super::bad_objects::Stored::default();
         loop {
             let next = audits.done.value() + 1;
             in_time(&shard, Some(env.now().after(EVERY)), audits.wanted.reach(next)).await;
             let (begun, wanted) = (env.now(), audits.wanted.value());
             let audit = take(&shard).await;
+            if let Err(error) = bad_objects.update(&shard).await {
+                tracing::warn!(%error, "the findings about bad objects are not saved yet: a restart would forget them");
+            }
             let health = &shard.options().metrics.health;
             if audit.unchecked.is_none() {
                 health.losses.store(audit.losses.len() as u64, Ordering::Relaxed);
