@@ -8,10 +8,10 @@ use coordinator::cluster::tiers::{Tier, TierMutant};
 use engine::ids::{Offset, TopicPartition};
 use engine::mutants::is_active;
 
-use super::metadata::Need;
 use super::{Archive, Job};
 use crate::bucket::Fault;
 use crate::manifest::Object;
+use crate::remote::Need;
 use crate::remote::{Access, damaged};
 
 impl Archive {

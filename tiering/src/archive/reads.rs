@@ -18,10 +18,10 @@ use engine::time::Instant;
 use engine::wait::{Turns, Watch};
 
 use super::Archive;
-use super::metadata::Need;
 use crate::block::Block;
 use crate::bucket::Fault;
 use crate::manifest::{Object, Run};
+use crate::remote::Need;
 use crate::remote::damaged;
 
 /// Most offsets whose download has been asked for. Further readers wait without a task.
