@@ -15,7 +15,7 @@ from typing import Any
 
 import mirrors as m
 from mirrors import ok
-from nodes import Cluster, Node, free_port, kinds, run, until
+from nodes import BINARY, Cluster, Node, free_port, kinds, run, until
 
 LINES = "".join(f"{n:0999}\n" for n in range(1500))
 # This machine's own disk may be nearly full.
@@ -247,6 +247,8 @@ def trial_transactions() -> None:
         assert not seen, seen
         writer.begin_transaction()
         (offset,) = m.write(writer, "hits", ["open"])
+        read = subprocess.run([BINARY, "consume", "hits", "-b", cluster.env["RINGBOLT_BOOTSTRAP_SERVER"]], capture_output=True, text=True, check=True)
+        assert f"holds back hits-0 from offset {offset} to {offset}" in read.stderr, read.stderr
         cluster.run("acl", "add", "--user", "other", "--transactional-id", "writer", "-o", "all")
         until(lambda: not cluster.json("transaction", "list"), "the end of this user's right to the id")
         assert not kinds(cluster)

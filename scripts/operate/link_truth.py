@@ -14,7 +14,7 @@ from urllib.request import urlopen
 
 import mirrors as m
 from mirrors import ck, ok
-from nodes import Cluster, until
+from nodes import Cluster, kinds, until
 
 QUICK_RETENTION = {"log.retention.check.interval.ms": 200, "log.initial.task.delay.ms": 0}
 OWNERS = {"authorizer.class.name": "StandardAuthorizer", "allow.everyone.if.no.acl.found": "true", "producer.id.ownership.enable": "true"}
@@ -142,6 +142,7 @@ def trial_left_behind(old: Cluster, new: Cluster) -> None:
     assert "__remote" not in new.run("link", "status", "old", "--wait", "--force")
     old.run("topic", "delete", "scratch", "--yes")
     has(new.run("link", "status", "old", "--wait", code=1), "no longer has it")
+    has(new.run("cluster", "status", "--check", code=1), "Link old: its mirror scratch has failed")
     has(new.run("link", "promote", "old", "--all", "--yes", code=1), "would stay behind")
     assert {it["state"] for it in m.status(new)["mirrors"]} == {"mirroring"}
     new.run("link", "promote", "old", "--all", "--force", "--yes")
@@ -166,7 +167,8 @@ def trial_stall(old: Cluster, new: Cluster) -> None:
     new.run("link", "status", "old", "--wait")
     old[1].kill()
     has(new.run("link", "status", "old", "--wait", "--stall-timeout", "1s", code=1), "nothing was copied for")
-    ok("a wait for a source that is gone ends")
+    until(lambda: "link-failing" in kinds(new), "a finding")
+    ok("a wait for a source that is gone ends, and the status tells of it")
 
     new.run("link", "failover", "old", "--topic", "orders", "--yes")
     has(new.run("link", "promote", "old", "--all", "--yes", code=1), "may have more topics")

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::{
-    Admin, Cluster, Each, Error, Healing, LogDir, Partition, Quorum, Reassignment, Resource,
-    Result, Topic, TopicPartition,
+    Admin, Cluster, Each, Error, Healing, LinkStatus, LogDir, Partition, Quorum, Reassignment,
+    Resource, Result, Topic, TopicPartition,
 };
 use crate::units;
 
@@ -14,6 +14,7 @@ mod clocks;
 mod healing;
 mod lasting;
 mod limits;
+mod links;
 mod redundancy;
 mod unchecked;
 
@@ -31,7 +32,7 @@ const SKEW_TIMES_MAX: u64 = 4;
 const SMALL_BYTES_MAX: u64 = 16 << 20;
 /// The warnings that fail `--check`: with them, the loss of one more node may stop clients, clients will soon
 /// fail, records may be missing, or nobody knows.
-const FAILING_WARNINGS: [&str; 10] = [
+const FAILING_WARNINGS: [&str; 11] = [
     unchecked::UNCHECKED,
     "under-replicated",
     "too-few-replicas",
@@ -42,6 +43,7 @@ const FAILING_WARNINGS: [&str; 10] = [
     "wrong-clock",
     "certificate-expiring",
     "records-set-aside",
+    "mirror-failed",
 ];
 
 /// The command that brings a lost quorum back.
@@ -69,6 +71,8 @@ pub struct Snapshot {
     pub redundancy: BTreeMap<String, usize>,
     /// The limits that have acted lately, by broker.
     pub limits: BTreeMap<i32, Vec<ReachedLimit>>,
+    /// The links, if the whole cluster was asked for.
+    pub links: Vec<LinkStatus>,
 }
 
 /// The weight of a finding.
@@ -93,7 +97,8 @@ pub struct Finding {
     /// `bucket-missing`, `bucket-throttled`, `bucket-unreachable`, `bucket-refusing`, `bucket-read-only`,
     /// `bucket-wrong-clock`, `bucket-ahead`, `bucket-lacks-offsets`, `bucket-not-compacted`,
     /// `object-missing`, `object-damaged`, `object-archived`, `wrong-clock`, `records-lost`,
-    /// `hanging-transaction`, `records-set-aside`, `stray-copy`, `certificate-expiring` or `unchecked`.
+    /// `hanging-transaction`, `records-set-aside`, `stray-copy`, `certificate-expiring`, `mirror-failed`,
+    /// `link-failing` or `unchecked`.
     pub kind: &'static str,
     /// The incident in `ringbolt help incidents`.
     pub incident: &'static str,
@@ -162,6 +167,9 @@ impl Admin {
         let redundancy = redundancy::configured(self, &reached);
         let asked = dirs.iter().filter(|(_, dirs)| !is_of_one_topic && dirs.is_ok());
         let limits = limits::reached(self, &Vec::from_iter(asked.map(|(id, _)| *id)));
+        // A broker that does not answer has a finding of its own, and would only cost another timeout.
+        let has_links = !is_of_one_topic && dirs.values().all(Result::is_ok);
+        let links = if has_links { self.links().unwrap_or_default() } else { Vec::new() };
         Ok(Snapshot {
             cluster,
             quorum,
@@ -172,6 +180,7 @@ impl Admin {
             reassignments,
             redundancy,
             limits,
+            links,
         })
     }
 }
@@ -209,6 +218,7 @@ pub fn health(snapshot: &Snapshot) -> Vec<Finding> {
                 .map(|it| Finding { broker: Some(id), ..it }),
         );
     }
+    found.extend(links::findings(&snapshot.links));
     let sizes = snapshot.sizes();
     let moves =
         BTreeMap::from_iter(snapshot.reassignments.iter().map(|it| (&it.id, &it.adding[..])));

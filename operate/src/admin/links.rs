@@ -298,6 +298,11 @@ impl LinkStatus {
         problem.or(paused).or((!self.has_looked).then_some(wire::OUTDATED))
     }
 
+    /// The first reason why its last look at the source has failed.
+    pub(super) fn problem(&self) -> Option<&str> {
+        self.problems.iter().map(String::as_str).find(|it| *it != wire::OUTDATED)
+    }
+
     /// Whether it lacks the results of the look that was asked for.
     fn is_outdated(&self) -> bool {
         !self.has_looked || self.problems.iter().any(|it| it == wire::OUTDATED)

@@ -169,10 +169,25 @@ impl Line {
     fn range(&self, admin: &mut Admin, ids: &[TopicPartition]) -> Outcome<(Offsets, Offsets)> {
         let mut from =
             admin.all_offsets(ids, self.since.map_or(OffsetSpec::Earliest, OffsetSpec::Time))?;
+        // Asked first, so that a record that arrives in between does not look held back.
+        let latest = match self.follow || self.read_uncommitted {
+            true => Offsets::new(),
+            false => admin.all_offsets(ids, OffsetSpec::Latest)?,
+        };
         let mut ends = admin.all_offsets(
             ids,
             if self.read_uncommitted { OffsetSpec::Latest } else { OffsetSpec::Stable },
         )?;
+        if let Some((id, end)) =
+            latest.iter().find(|(id, end)| ends.get(id).is_some_and(|it| it < end))
+        {
+            output::note(format!(
+                "An open transaction holds back {id} from offset {} to {}. Add --follow to wait for it, \
+                 or --read-uncommitted.",
+                ends[id],
+                end - 1
+            ));
+        }
         let mut committed = Offsets::new();
         if let Some(group) = self.at_group.as_ref().or(self.group.as_ref()) {
             committed = admin.retry(|admin| only(admin.committed(std::slice::from_ref(group))?))?;
