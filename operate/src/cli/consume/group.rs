@@ -112,6 +112,14 @@ impl Membership for Consumer<'_> {
         Ok(())
     }
 
+    fn on_unread(&self) -> Outcome {
+        output::note(
+            "The output was closed early, so its last records will be delivered again. \
+             To take only some records, use -n.",
+        );
+        Ok(())
+    }
+
     fn commit(&mut self) -> Outcome {
         self.collect_taken();
         let offsets = std::mem::take(&mut self.uncommitted)

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use net::process::stop::StopSignals;
 
 use super::sink::Sink;
-use crate::cli::{Outcome, output};
+use crate::cli::Outcome;
 
 /// The longest wait for the reader between two talks with the cluster.
 pub(super) const TICK: Duration = Duration::from_millis(100);
@@ -30,6 +30,9 @@ pub(super) trait Membership {
 
     /// Commits all that the reader has taken.
     fn commit(&mut self) -> Outcome;
+
+    /// Says what becomes of the printed records that the reader has left in the pipe.
+    fn on_unread(&self) -> Outcome;
 }
 
 /// Runs a member. SIGINT and SIGTERM let it commit first.
@@ -40,13 +43,9 @@ pub(super) fn run(member: &mut impl Membership) -> Outcome {
     let printed = print(member, &is_stopped);
     let drained = await_reader(member, &is_stopped);
     let committed = member.commit();
-    if member.sink().is_closed() && !member.sink().is_drained() {
-        output::note(
-            "The output was closed early, so its last records will be delivered again. \
-             To take only some records, use -n.",
-        );
-    }
-    printed.and(drained).and(committed)
+    let is_cut_short = member.sink().is_closed() && !member.sink().is_drained();
+    let unread = if is_cut_short { member.on_unread() } else { Ok(()) };
+    printed.and(drained).and(committed).and(unread)
 }
 
 fn print(member: &mut impl Membership, is_stopped: &AtomicBool) -> Outcome {
