@@ -67,16 +67,24 @@ fn offsets_and_deletions_see_a_record_that_the_leader_has_just_acknowledged() {
 
 #[test]
 fn a_hung_disk_delays_the_offsets_of_many_partitions_only_once() {
-    let broker = Broker::start(1, 1, &[]);
-    broker.client(async |client| {
-        let on = client.connect().await;
-        create(&on, PARTITIONS, &[]).await;
-        write(&on).await;
-        client.sleep(Duration::from_secs(1)).await;
-        write(&on).await;
-        broker.hang_disk(true);
-        let asked = client.now();
-        assert_eq!(ends(&on).await, [1; PARTITIONS as usize], "only synced records count");
-        assert!(client.now().since(asked) < Duration::from_millis(100));
-    });
+    let mut unsynced_runs = 0;
+    for seed in 0..8 {
+        let broker = Broker::start(seed, 1, &[]);
+        broker.client(async |client| {
+            let on = client.connect().await;
+            create(&on, PARTITIONS, &[]).await;
+            write(&on).await;
+            client.sleep(Duration::from_secs(1)).await;
+            let sent = client.now();
+            write(&on).await;
+            // A response that takes as long as the journal lingers comes after the sync.
+            let is_synced = client.now().since(sent) >= Duration::from_millis(10);
+            unsynced_runs += usize::from(!is_synced);
+            broker.hang_disk(true);
+            let (asked, end) = (client.now(), 1 + i64::from(is_synced));
+            assert_eq!(ends(&on).await, [end; PARTITIONS as usize], "only synced records count");
+            assert!(client.now().since(asked) < Duration::from_millis(100));
+        });
+    }
+    assert!(unsynced_runs >= 4, "{unsynced_runs}");
 }
