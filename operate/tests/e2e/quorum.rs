@@ -44,7 +44,8 @@ fn every_controller_is_replaced_under_a_broker_with_one_bootstrap_server() {
     broker.configure_as("broker", "c", &nodes[2..]);
     let settings =
         fs::read_to_string(file(&broker)).unwrap().replace("voters=3@", "bootstrap.servers=");
-    fs::write(file(&broker), settings + "broker.heartbeat.interval.ms=2000\n").unwrap();
+    let more = "broker.heartbeat.interval.ms=2000\ndefault.replication.factor=1\n";
+    fs::write(file(&broker), settings + more).unwrap();
     nodes.iter_mut().for_each(Node::start);
     broker.start();
     let mut client = broker.client();
