@@ -142,7 +142,7 @@ def trial_left_behind(old: Cluster, new: Cluster) -> None:
     assert "__remote" not in new.run("link", "status", "old", "--wait", "--force")
     old.run("topic", "delete", "scratch", "--yes")
     has(new.run("link", "status", "old", "--wait", code=1), "no longer has it")
-    has(new.run("cluster", "status", "--check", code=1), "Link old: its mirror scratch has failed")
+    has(new.run("cluster", "status"), "Link old: clash: a topic of this name exists here")
     has(new.run("link", "promote", "old", "--all", "--yes", code=1), "would stay behind")
     assert {it["state"] for it in m.status(new)["mirrors"]} == {"mirroring"}
     new.run("link", "promote", "old", "--all", "--force", "--yes")

@@ -192,8 +192,9 @@ def pipes(rb: Tool, flag: str, records: list[str], home: Path) -> None:
     assert resumes_at(flags) <= 5
     assert piped(rb, (flags := member("count")) + " -n 5", "head -n 5") == "".join(records[:5])
     line = f"{BINARY} consume jobs {flags} -n 5 | sleep 2"
-    unread = subprocess.run(["bash", "-o", "pipefail", "-c", line], env=ENV | rb.env, capture_output=True, text=True, timeout=120)
-    # Only a share group counts that delivery against its records.
+    for _ in range(2):
+        unread = subprocess.run(["bash", "-o", "pipefail", "-c", line], env=ENV | rb.env, capture_output=True, text=True, timeout=120)
+    # Only a share group counts those deliveries against its records.
     assert (unread.returncode, "delivery.count.limit" in unread.stderr) == ((1, True) if flag == "--share-group" else (0, False)), unread
     assert [resumes_at(flags), resumes_at(flags)] == [5, len(records)]
 

@@ -10,7 +10,12 @@ pub(super) fn findings(links: &[LinkStatus]) -> impl Iterator<Item = Finding> {
         let failed = status.mirrors.iter().find(|it| it.state == MirrorState::Failed);
         let (kind, why) = match failed {
             Some(mirror) => ("mirror-failed", format!("its mirror {} has failed", mirror.topic)),
-            None => ("link-failing", status.problem()?.trim_end_matches('.').to_owned()),
+            None => {
+                let blocked = status.blocked.iter().map(|(topic, why)| format!("{topic}: {why}"));
+                let problem =
+                    status.problem().map(str::to_owned).into_iter().chain(blocked).next()?;
+                ("link-failing", problem.trim_end_matches('.').to_owned())
+            }
         };
         let name = &status.name;
         let text = format!("Link {name}: {why}. See `ringbolt link status {name}`.");

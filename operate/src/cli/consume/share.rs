@@ -24,7 +24,6 @@ struct Consumer<'a> {
     /// The records that are neither accepted nor released, in the order of the output. The reader has the first `taken`.
     held: VecDeque<Delivery>,
     taken: usize,
-    has_accepted: bool,
     fetched_at: Instant,
     accepted_at: Instant,
     renewed_at: Instant,
@@ -43,7 +42,6 @@ pub(super) fn consume(line: &Line, admin: &mut Admin, group: &str) -> Outcome {
         left: line.count.unwrap_or(usize::MAX),
         held: VecDeque::new(),
         taken: 0,
-        has_accepted: false,
         fetched_at: now,
         accepted_at: now,
         renewed_at: now,
@@ -68,7 +66,6 @@ impl Consumer<'_> {
     fn accept(&mut self, delivery: &Delivery) {
         let count = delivery.records.len();
         self.taken -= count;
-        self.has_accepted |= count > 0;
         self.accepted_at = Instant::now();
         if let Err(error) = self.member.acknowledge(self.admin, delivery, count) {
             warn_of_repeats(delivery, error);
@@ -150,10 +147,14 @@ impl Membership for Consumer<'_> {
     fn on_unread(&self) -> Outcome {
         const COST: &str = "Each unread record has used one of its deliveries, and the group gives it up \
                             after share.delivery.count.limit of them";
-        if !self.has_accepted {
-            return Err(format!("the output was closed before any record was read. {COST}").into());
+        if self.held.iter().any(Delivery::is_repeated) {
+            return Err(
+                format!("the output was closed before repeated records were read. {COST}").into()
+            );
         }
-        output::note(format!("The output was closed early. {COST}. To take only some records, use -n."));
+        output::note(format!(
+            "The output was closed early. {COST}. To take only some records, use -n."
+        ));
         Ok(())
     }
 
