@@ -124,8 +124,12 @@ def trial_beside(server: Server) -> None:
         ok("an origin keeps the objects of a restored topic for as long as that reads them")
 
 
+def seals(server: Server) -> set[str]:
+    return {key for key in server.keys() if key.endswith(".seal")}
+
+
 def trial_clone(server: Server) -> None:
-    for is_hot in True, False:
+    for is_hot, deletes in (True, True), (True, False), (False, True):
         with Cluster(1, server.settings | QUICK) as original:
             original.run("topic", "create", "orders", "-p", 1, *TIERED)
             original.run("produce", "orders", input=lines(0, 1000))
@@ -142,15 +146,18 @@ def trial_clone(server: Server) -> None:
                     original[1].start()
                     until(lambda marks=marks: set(server.keys("check/")) - marks, "the mark of the new run")
                     original[1].stop()
+                sealed = seals(server)
                 clone[1].start()
-                clone.run("topic", "delete", "orders", "--yes")
+                if deletes:
+                    clone.run("topic", "delete", "orders", "--yes")
                 until(lambda clone=clone: "bucket-read-only" in kinds(clone), "a finding of the clone")
+                assert seals(server) <= sealed, "a restore would take the clone's seal"
             if not is_hot:
                 original[1].start()
             original.run("produce", "orders", input=lines(1000, 1100))
             await_seal(original, server, 1_100_000)
             assert original.run("consume", "orders") == lines(0, 1100) and not kinds(original)
-    ok("a clone deletes nothing: not beside its original, and not if that has run since")
+    ok("a clone deletes and seals nothing: not beside its original, and not if that has run since")
 
 
 def trial_backup(server: Server) -> None:

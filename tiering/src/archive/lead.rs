@@ -110,7 +110,10 @@ impl Archive {
         // None of these may keep another from its work, nor a deletion from its seal.
         let retained = if is_full { self.retain(job, leading).await } else { Ok(()) };
         let uploaded = self.upload(job, leading, is_full).await;
-        self.seal(job, leading).await?;
+        // A clone's seal would hide the original's from a restore.
+        if self.remote.may_delete() {
+            self.seal(job, leading).await?;
+        }
         if is_full && let Err(fault) = self.sweep(job, leading).await {
             tracing::debug!(id = %job.id, %fault, "needless objects are not deleted yet");
             leading.sweeping.forget_keys();

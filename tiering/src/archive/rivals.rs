@@ -5,7 +5,7 @@
 //!
 //! * A broker that finds a rival at its start has older metadata than the bucket's writer, so it belongs to a copy.
 //! * A broker that finds one later belongs to the original, and answers with a notice for that run.
-//! * A new process puts a mark, and deletes nothing until an original would have answered it.
+//! * A new process puts a mark, and neither seals nor deletes until an original would have answered it.
 //!
 //! A copy makes its bucket read-only.
 
