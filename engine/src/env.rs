@@ -6,7 +6,7 @@
 //! only (`Log<E>`, `Partition<E>`, `Shard<E>`); cores have none.
 
 use std::future::Future;
-use std::io::{self, IoSlice};
+use std::io;
 use std::ops::{Deref, Range};
 use std::path::Path;
 
@@ -34,31 +34,16 @@ pub const BLOCK_ALIGN: usize = 4096;
 
 /// One open file. Shared within its shard behind an `Rc`.
 ///
-/// [`File::put`], [`File::len`] and [`File::truncate`] block the thread while the file system is busy. A
-/// shard calls [`File::write_at`], [`File::size`] and [`File::resize`] instead. A future that was
-/// started and dropped may still take effect, also after a later one.
-#[allow(clippy::len_without_is_empty)] // a length that can fail
+/// No call blocks the thread. A future that was started and dropped may still take effect, also after a later one.
 pub trait File: 'static {
-    /// Puts `bytes` at `pos`, all or error: they survive the process, and the power after the next
-    /// [`File::sync`]. After an error some of them may be there.
-    fn put(&self, bytes: &[u8], pos: u64) -> io::Result<()> {
-        self.put_gathered(&mut [IoSlice::new(bytes)], pos)
-    }
-    /// The same for bytes in several buffers. Consumes `parts`.
-    fn put_gathered(&self, parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()>;
-    /// Puts the first bytes of `parts` at `pos`, without a copy and without blocking. Returns their
-    /// number, and the parts.
+    /// Writes the first bytes of `parts` at `pos`, without a copy. Returns their number, and the parts.
     fn write_some(
         &self,
         parts: Vec<Slice>,
         pos: u64,
-    ) -> impl Future<Output = io::Result<(usize, Vec<Slice>)>> {
-        async move {
-            self.put_gathered(&mut Vec::from_iter(parts.iter().map(|it| IoSlice::new(it))), pos)?;
-            Ok((parts.iter().map(|it| it.len()).sum(), parts))
-        }
-    }
-    /// [`File::put_gathered`] without blocking.
+    ) -> impl Future<Output = io::Result<(usize, Vec<Slice>)>>;
+    /// Writes all of `parts` at `pos`. They survive the process, and the power after the next [`File::sync`]. After
+    /// an error some of them may be there.
     fn write_gathered(
         &self,
         mut parts: Vec<Slice>,
@@ -83,7 +68,7 @@ pub trait File: 'static {
             Ok(())
         }
     }
-    /// [`File::put`] without blocking.
+    /// [`File::write_gathered`] for one buffer.
     fn write_at(&self, bytes: impl Into<Slice>, pos: u64) -> impl Future<Output = io::Result<()>> {
         self.write_gathered(vec![bytes.into()], pos)
     }
@@ -157,17 +142,9 @@ pub trait File: 'static {
     /// The size of its volume. Never waits below a directory given to [`Env::add_volume`].
     fn space(&self) -> io::Result<Space>;
     /// Length in bytes.
-    fn len(&self) -> io::Result<u64>;
+    fn size(&self) -> impl Future<Output = io::Result<u64>>;
     /// Cuts or extends (with zeros) to exactly `len` bytes.
-    fn truncate(&self, len: u64) -> io::Result<()>;
-    /// [`File::len`] without blocking.
-    fn size(&self) -> impl Future<Output = io::Result<u64>> {
-        async { self.len() }
-    }
-    /// [`File::truncate`] without blocking.
-    fn resize(&self, len: u64) -> impl Future<Output = io::Result<()>> {
-        async move { self.truncate(len) }
-    }
+    fn resize(&self, len: u64) -> impl Future<Output = io::Result<()>>;
     /// Closes a file that has been removed. That frees its blocks and pages, which may take long.
     fn close_removed(self) -> impl Future<Output = ()>
     where
@@ -206,7 +183,7 @@ pub enum Queue {
     Background,
 }
 
-/// How [`Env::open`] finds or creates its file.
+/// How [`Env::open_file`] finds or creates its file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Open {
     /// It exists; reading only.
@@ -315,16 +292,6 @@ pub trait Env: Clone + 'static {
     fn task_group(&self) -> u64 {
         0
     }
-    /// The former name of [`Env::set_task_group`].
-    #[deprecated = "use `set_task_group`"]
-    fn set_tenant(&self, group: u64) {
-        self.set_task_group(group);
-    }
-    /// The former name of [`Env::task_group`].
-    #[deprecated = "use `task_group`"]
-    fn tenant(&self) -> u64 {
-        self.task_group()
-    }
     /// Runs work that would stall the shard for more than a turn on one of its blocking threads.
     /// They are few: see [`crate::log::Shared::aside`]. Started work runs to
     /// its end, even if the caller stops waiting: see [`crate::wait::Turn::apart`].
@@ -340,12 +307,8 @@ pub trait Env: Clone + 'static {
     /// must not be able to infer others: the journal's session and the keys of hashes rely on that.
     fn random(&self) -> u64;
 
-    /// Opens a file, and blocks the thread meanwhile. A shard calls [`Env::open_file`].
-    fn open(&self, path: &Path, how: Open) -> io::Result<Self::File>;
     /// Opens a file.
-    fn open_file(&self, path: &Path, how: Open) -> impl Future<Output = io::Result<Self::File>> {
-        async move { self.open(path, how) }
-    }
+    fn open_file(&self, path: &Path, how: Open) -> impl Future<Output = io::Result<Self::File>>;
     /// Declares a directory to be a volume of its own: when it stalls, operations on other paths go on.
     fn add_volume(&self, _path: &Path) -> impl Future<Output = io::Result<()>> {
         async { Ok(()) }

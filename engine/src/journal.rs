@@ -61,14 +61,13 @@ pub use recovery::{Replayed, recover};
 /// Directory of the journals, in the data directory. Each is named after its shard's number.
 pub const DIR: &str = "journal";
 
-/// The parts of a journal that no [`Store`](crate::Store) has sized.
+/// A write-ahead log may always have so many parts.
 pub(crate) const PARTS_MIN: usize = 3;
 
 /// Numbers that bound a journal.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Bytes of each of its parts; a multiple of [`BLOCK_ALIGN`]. [`Journal::open`] keeps at most three
-    /// synced and three buffered ones. A [`Store`](crate::Store) may keep more and smaller ones.
+    /// Bytes of each of its parts; a multiple of [`BLOCK_ALIGN`]. A [`Store`](crate::Store) may choose smaller ones.
     pub part_bytes: u64,
     /// Larger batches bypass the journal: their segment is flushed instead.
     pub batch_bytes_max: usize,
@@ -129,25 +128,6 @@ pub(crate) struct At {
 }
 
 impl<E: Env> Journal<E> {
-    /// Starts the journal of shard `index` in a data directory. If an earlier one is there, it is
-    /// replayed first, with the errors of [`recover`]. Returns [`io::ErrorKind::StorageFull`] if there is no
-    /// room for its header.
-    pub async fn open(
-        env: &E,
-        data: &Path,
-        index: usize,
-        disk: &Disk,
-        limits: Limits,
-    ) -> io::Result<Journal<E>> {
-        let name = index.to_string();
-        let how = (limits.mutant, WINDOW_BYTES_MAX);
-        recover_some(env, data, how, |it| it == name).await?.report(env, data).await?;
-        let sizes = Sizes { parts_max: [PARTS_MIN; 2], is_direct: true, usage: Arc::default() };
-        let backlog = Backlog::new(disk, limits.waiting_bytes_max, 0);
-        let journal = Journal::new(env, (data, index), disk, (limits, sizes), &backlog);
-        journal.start().await.map(|()| journal)
-    }
-
     /// A journal that has no files yet, and takes no entry until it is [started](Journal::start). Its frames count
     /// as `backlog`.
     pub(crate) fn new(
@@ -217,11 +197,6 @@ impl<E: Env> Journal<E> {
     /// Waits while they are above twice the limit. Only writers that do not wait for room bring that about.
     pub async fn spare_room(&self) {
         self.0.backlog.drained_to(self.0.backlog.limit.get().saturating_mul(2)).await;
-    }
-
-    /// Its environment, and the backlog that counts its frames.
-    pub(crate) fn surroundings(&self) -> (&E, &Rc<Backlog>) {
-        (&self.0.header.env, &self.0.backlog)
     }
 
     /// About the bytes of a recent synced write.

@@ -17,7 +17,6 @@
 //!     ├─ little waits: copy ──► the synced journal: one O_DSYNC write for all partitions (acks=all)
 //!     └─ acks=1: copy ────────► the buffered journal: one page cache write for all partitions
 //! ```
-//! That is a store's path. In a log that is opened without one, `append` itself writes to the page cache.
 //!
 //! ## Guarantees
 //!

@@ -8,8 +8,7 @@
 //!    │ segments or in the journal  │ segments or the journal   │ the cache    │
 //! ```
 //! All ends are exclusive. Appending is synchronous: when `append` returns, the batch has its offsets
-//! and can be read. It is written too, except [with write-behind](Shared::with_write_behind).
-//! [`Log::synced`] tells when it survives power loss:
+//! and can be read. [`Log::written`] tells when it survives the process, and [`Log::synced`] when it survives power loss:
 //! a log that asks for that has the journal do it ([`crate::journal`]), any other is flushed when its
 //! settings say so. The rooms: `writer` (putting batches into segments, rolling, the ways in which a
 //! device says no), `write_behind` (the same by way of the `cache`, with `writeback` and `segment_writer`),
@@ -62,7 +61,6 @@ pub mod truncation;
 
 mod ages;
 mod aside;
-mod blocking;
 mod checkpoints;
 mod cursor;
 mod cut_copy;
@@ -105,13 +103,13 @@ pub use transfer::{DetachedLog, TransferMutant};
 pub use truncation::TruncateError;
 pub use write_behind::WriteBehind;
 
+pub(crate) use write_behind::WritePath;
 pub(crate) use writeback::Writeback;
 
 use checkpoints::CheckpointState;
 use files::{Claim, OpenFiles};
 use holes::Holes;
 use watches::Watches;
-use write_behind::WritePath;
 
 /// How durable an appended batch is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -165,16 +163,13 @@ impl Default for Bounds {
     }
 }
 
-/// The state that all logs of one shard share.
+/// The state that all logs of one [`Store`](crate::Store) share.
 #[derive(Clone)]
 pub struct Shared<E: Env> {
     /// The device: whether it has failed.
     pub disk: Disk,
-    journal: Rc<OnceCell<Journal<E>>>,
-    /// The cache and the order of writes. A store sets them together with its journal.
-    writeback: Rc<OnceCell<Rc<Writeback<E>>>>,
-    /// `None` for [blocking] appends.
-    write_behind: Option<WriteBehind>,
+    /// Present once the store has started.
+    write_path: Rc<OnceCell<WritePath<E>>>,
     /// Work on other threads, by [`Aside`].
     aside: [FairSemaphore<u64>; 5],
     files: Rc<OpenFiles<E>>,
@@ -184,8 +179,6 @@ pub struct Shared<E: Env> {
     /// Each small closed segment has a clone of the inner one.
     #[expect(clippy::redundant_allocation, reason = "clones of `Shared` must not count")]
     small: Rc<Rc<()>>,
-    /// No log is given a leader epoch below an earlier one, so a stored epoch can be checked.
-    pub(crate) has_rising_epochs: bool,
     /// The last process has closed its journal, so none of its writes has failed.
     pub(crate) follows_clean_stop: Rc<Cell<bool>>,
     /// Rises when a log finds damage.
@@ -197,38 +190,21 @@ pub struct Shared<E: Env> {
 }
 
 impl<E: Env> Shared<E> {
-    /// For logs that flush their own segments, until a journal is set.
-    pub fn new(bounds: Bounds) -> Shared<E> {
-        Shared::on(Disk::default(), bounds)
-    }
-
-    /// The same on a given disk.
-    pub fn on(disk: Disk, bounds: Bounds) -> Shared<E> {
-        let (journal, writeback, files, scans, small) = Default::default();
+    pub(crate) fn new(disk: Disk, bounds: Bounds) -> Shared<E> {
+        let (write_path, files, scans, small) = Default::default();
         Shared {
             disk,
-            journal,
-            writeback,
-            write_behind: None,
+            write_path,
             aside: aside::threads(),
             files,
             scans,
             permits: permits::semaphores(),
             small,
-            has_rising_epochs: false,
             follows_clean_stop: Rc::default(),
             damage_found: Watch::new(0),
             changed: Rc::default(),
             bounds,
         }
-    }
-
-    /// Makes the logs that have a journal append without waiting for the file system. A batch then
-    /// survives the process only when [`Log::written`] has reached it. A writer bounds the memory by
-    /// waiting for [`Log::congested_journal`].
-    #[must_use]
-    pub fn with_write_behind(self, settings: WriteBehind) -> Shared<E> {
-        Shared { write_behind: Some(settings), ..self }
     }
 
     fn on_closed(&self, segment: &Segment<E>) {
@@ -251,19 +227,18 @@ impl<E: Env> Shared<E> {
                 .is_some_and(|at| now.millis_since(at) < CROWDED_SEGMENT_MS)
     }
 
-    /// The shard's journal, if there is one.
+    /// The store's journal, once it has started.
     pub fn journal(&self) -> Option<&Journal<E>> {
-        self.journal.get()
+        self.write_path().map(|it| &it.journal)
     }
 
-    /// Logs that are opened from now on use this journal, and this cache. Once.
-    pub(crate) fn attach(&self, journal: Journal<E>, writeback: Rc<Writeback<E>>) {
-        let is_first = self.journal.set(journal).is_ok() && self.writeback.set(writeback).is_ok();
-        assert!(is_first, "there is one already");
+    /// Lets logs be opened from now on. A store calls it once.
+    pub(crate) fn attach(&self, write_path: WritePath<E>) {
+        assert!(self.write_path.set(write_path).is_ok(), "a store starts once");
     }
 
-    pub(crate) fn writeback(&self) -> Option<&Rc<Writeback<E>>> {
-        self.writeback.get()
+    pub(crate) fn write_path(&self) -> Option<&WritePath<E>> {
+        self.write_path.get()
     }
 }
 
@@ -276,8 +251,8 @@ pub(crate) struct Inner<E: Env> {
     pub dir: PathBuf,
     pub identity: TopicPartition,
     pub shared: Shared<E>,
-    /// The log's identity in the journal, if there is one.
-    pub registration: Option<Rc<Registration>>,
+    /// The log's identity in the journal.
+    pub registration: Rc<Registration>,
     pub write_path: WritePath<E>,
     pub state: RefCell<State<E>>,
     /// The state at the last checkpoint.
@@ -427,8 +402,7 @@ enum Admission {
 
 impl<E: Env> Log<E> {
     /// Appends a checked batch as leader of `epoch`: gives it the next offsets and puts it into its
-    /// segment. Synchronous: it can be read when this returns, and without
-    /// [write-behind](Shared::with_write_behind) it survives the process.
+    /// segment. It can be read when this returns. A writer bounds the memory by waiting for [`Log::congested_journal`].
     pub fn append(&self, batch: &Checked<'_>, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
         self.append_if(batch, epoch, |producers| {
             Ok(match producers.check(batch)? {
@@ -574,10 +548,7 @@ impl<E: Env> Log<E> {
 
     /// Its journal, if a writer of this log has to wait for [`Journal::room`].
     pub fn congested_journal(&self) -> Option<&Journal<E>> {
-        self.0.shared.journal().filter(|it| {
-            it.is_congested()
-                && (self.required() == Durability::Synced || !self.0.write_path.is_blocking)
-        })
+        Some(self.0.journal()).filter(|it| it.is_congested())
     }
 
     /// Whether it still takes batches.
@@ -642,9 +613,7 @@ impl<E: Env> Log<E> {
 
     /// Stops the journal from lingering: a caller waits for the appended batches to be synced.
     pub fn hurry(&self) {
-        if let Some(journal) = self.0.shared.journal() {
-            journal.hurry();
-        }
+        self.0.journal().hurry();
     }
 
     /// Requests a sync of everything appended so far, and waits for it.
@@ -709,7 +678,7 @@ impl<E: Env> Log<E> {
         self.0.flush_files().await?;
         // The trim may have opened the file without a claim, and a drain closes more logs than there are descriptors.
         self.0.state.borrow().active().close_output();
-        self.0.registration.iter().for_each(|registration| registration.is_settled.set(true));
+        self.0.registration.is_settled.set(true);
         let stored = self.0.checkpoint.get();
         let knows_committed = stored.committed.max(stored.start) >= self.committed();
         if (stored.start, stored.end) == (self.start(), self.end()) && knows_committed {
@@ -762,7 +731,6 @@ impl<E: Env> State<E> {
             Status::Closing | Status::Retired | Status::Closed => Err(AppendError::Closed),
             Status::Open if disk.has_failed() => Err(AppendError::DiskFailed),
             Status::Open if self.truncating => Err(AppendError::Truncating),
-            Status::Open if self.progress.has_remains() => Err(AppendError::NoSpace),
             Status::Open => self.queue.refusal.clone().map_or(Ok(()), Err),
         }
     }

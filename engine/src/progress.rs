@@ -66,8 +66,6 @@ pub(crate) struct Progress {
     bypassed: Position,
     /// A flush was asked for up to here.
     flush_wanted: Position,
-    /// The remains of a refused batch were cut off here, and may come back until that is flushed.
-    refused: Position,
     truncations: u64,
     /// The log has ended, and acknowledges nothing more.
     has_ended: bool,
@@ -142,14 +140,6 @@ impl Progress {
     /// A file is to be created or trimmed. That takes one byte of the stream.
     pub fn on_file_change(&mut self) {
         self.appended = self.appended.plus(1);
-    }
-
-    /// The remains of a refused batch have been cut off their file.
-    pub fn on_refused(&mut self) {
-        assert_eq!(self.stored, self.appended, "only a blocking write is refused by its file");
-        self.on_file_change();
-        self.refused = self.appended;
-        self.on_stored(1, Offset::ZERO);
     }
 
     /// The bytes below `to` are no longer deferred.
@@ -343,10 +333,5 @@ impl Progress {
     /// Whether a flush was asked for that has not happened.
     pub fn is_flush_wanted(&self) -> bool {
         self.flush_wanted > self.flushed
-    }
-
-    /// Whether the remains of a refused batch may come back. No batch may take their place until then.
-    pub fn has_remains(&self) -> bool {
-        self.refused > self.flushed
     }
 }

@@ -18,7 +18,7 @@ use crate::env::{Env, Queue, Trouble};
 use crate::ids::{PartitionIndex, TopicId, TopicPartition};
 use crate::journal::{self, Journal, Outcome, Replayed};
 use crate::log::recovery::Expected;
-use crate::log::{Disk, Log, Shared, Writeback};
+use crate::log::{Disk, Log, Shared, WritePath, Writeback};
 use crate::wait::Turns;
 
 mod error;
@@ -167,8 +167,7 @@ impl<E: Env> Store<E> {
         let (index, count) = options.shard;
         assert!(index < count, "shard {index} is not one of {count}");
         let disk = Disk::sharing(options.volume.clone());
-        let mut shared = Shared::on(disk, options.bounds).with_write_behind(options.write_behind);
-        shared.has_rising_epochs = true;
+        let shared = Shared::new(disk, options.bounds);
         Store(Rc::new(Inner {
             env: env.clone(),
             dir: dir.to_owned(),
@@ -264,7 +263,8 @@ impl<E: Env> Store<E> {
         }
         let cache = Cache::new(env, options.cache_bytes, &backlog, usage);
         let is_direct = options.io_mode == IoMode::Direct && env.prefers_direct_io(dir);
-        shared.attach(journal, Writeback::new(env, cache, is_direct));
+        let writeback = Writeback::new(env, cache, is_direct);
+        shared.attach(WritePath { journal, writeback, settings: options.write_behind });
         options.share.inspect(|share| self.set_share(share));
         Ok(())
     }
@@ -273,7 +273,7 @@ impl<E: Env> Store<E> {
     #[doc(hidden)]
     pub fn set_share(&self, share: &Share) {
         let shared = self.shared();
-        let Some((journal, writeback)) = shared.journal().zip(shared.writeback()) else { return };
+        let Some(WritePath { journal, writeback, .. }) = shared.write_path() else { return };
         self.fit_journal(journal, share);
         shared.share_files(share.old_files_max, share.written_files_max);
         writeback.backlog.resize(share.waiting_bytes_max, share.cache_bytes / 4 * 3);
@@ -339,7 +339,7 @@ impl<E: Env> Store<E> {
 
     /// Whether its segments are written by direct I/O. Known once it has started.
     pub fn is_direct(&self) -> bool {
-        self.0.shared.writeback().is_some_and(|it| it.is_direct)
+        self.0.shared.write_path().is_some_and(|it| it.writeback.is_direct)
     }
 
     /// Its memory and disk space, and the hits of its cache; may be read on any thread.
@@ -361,7 +361,7 @@ impl<E: Env> Store<E> {
             closed =
                 closed.and(journal.close().await.map_err(self.failed("closing the journal in")));
         }
-        self.0.shared.writeback().inspect(|it| it.cache.release());
+        self.0.shared.write_path().inspect(|it| it.writeback.cache.release());
         closed
     }
 

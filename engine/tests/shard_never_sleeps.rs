@@ -71,7 +71,7 @@ async fn timer(env: RealEnv, rounds: Arc<Rounds>) -> Duration {
 
 /// Writes and reads one block, over and over.
 async fn disk(env: RealEnv, rounds: Arc<Rounds>, dir: PathBuf) {
-    let file = env.open(&dir.join("echo"), Open::Create).unwrap();
+    let file = env.open_file(&dir.join("echo"), Open::Create).await.unwrap();
     while !rounds.ended() {
         let round = rounds.disk.load(Ordering::Relaxed);
         file.write_synced(vec![round as u8; 4_096], 0).await.unwrap();

@@ -71,10 +71,10 @@ fn open() -> Open {
     let sim = Sim::new(1);
     let node = sim.node();
     let env = node.env();
-    let shared = Shared::new(Bounds::default());
     let opened = async {
+        let store = engine::Store::open(&env, "/data").await.expect("the disk works");
         let config = Rc::new(LogConfig::default());
-        Log::open(&env, Path::new("/data/topic/0"), id(), config, &shared).await
+        Log::open(&env, Path::new("/data/topic/0"), id(), config, store.shared()).await
     };
     let (log, _) = node.run(opened).expect("the process lives").expect("it opens");
     let batch: &'static [u8] = Vec::leak(batch());

@@ -258,7 +258,7 @@ impl<E: Env> Facts<E> {
         let file = &inner.files[(sequence % 2) as usize];
         match is_synced {
             true => drop(file.write_synced(bytes, 0).await?),
-            false => file.put(&bytes, 0)?,
+            false => file.write_at(bytes, 0).await?,
         }
         drop(writing);
         Ok(())

@@ -293,10 +293,6 @@ impl Env for RealEnv {
         rand::random()
     }
 
-    fn open(&self, path: &Path, how: Open) -> io::Result<RealFile> {
-        Ok(RealFile::new(self, self.device_of(path), syscalls::open(path, how)?, how))
-    }
-
     async fn open_file(&self, path: &Path, how: Open) -> io::Result<RealFile> {
         let file = self.on_path(path, move |path| syscalls::open(&path, how)).await?;
         Ok(RealFile::new(self, self.device_of(path), file, how))

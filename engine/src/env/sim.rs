@@ -2,7 +2,7 @@
 //!
 //! ```
 //! use engine::env::sim::{End, Sim};
-//! use engine::env::{Env, File, Open};
+//! use engine::env::{Env, Open};
 //! use std::path::Path;
 //!
 //! let sim = Sim::new(7);
@@ -189,6 +189,17 @@ impl SimEnv {
     }
 }
 
+impl SimEnv {
+    /// Opens a file in no time, for a test that prepares it.
+    pub fn open(&self, path: &Path, how: Open) -> io::Result<SimFile> {
+        let (node, life) = (&self.0.node, self.0.life);
+        match node.at_once(life, Op::Open { path: path.to_owned(), how })? {
+            Done::Opened(id) => Ok(SimFile::new(node.clone(), life, id, how)),
+            other => unreachable!("an opening ended as {other:?}"),
+        }
+    }
+}
+
 impl Env for SimEnv {
     type File = SimFile;
 
@@ -243,14 +254,6 @@ impl Env for SimEnv {
 
     fn random(&self) -> u64 {
         self.0.random.next()
-    }
-
-    fn open(&self, path: &Path, how: Open) -> io::Result<SimFile> {
-        let (node, life) = (&self.0.node, self.0.life);
-        match node.at_once(life, Op::Open { path: path.to_owned(), how })? {
-            Done::Opened(id) => Ok(SimFile::new(node.clone(), life, id, how)),
-            other => unreachable!("an opening ended as {other:?}"),
-        }
     }
 
     async fn open_file(&self, path: &Path, how: Open) -> io::Result<SimFile> {

@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn one_group_s_long_jobs_leave_a_thread_for_others() {
         let body = async |env: RealEnv| {
-            let (shared, ended) = (Shared::new(Default::default()), Rc::new(Cell::new(false)));
+            let (shared, ended) =
+                (Shared::new(Default::default(), Default::default()), Rc::new(Cell::new(false)));
             let _releases = [(); 2].map(|()| {
                 let (release, released) = std::sync::mpsc::channel::<()>();
                 let (its, shared, ended) = (env.clone(), shared.clone(), ended.clone());

@@ -34,14 +34,16 @@ pub(crate) struct CheckpointState {
 
 impl<E: Env> Inner<E> {
     /// Keeps the bytes free by which both slots may grow. Without a checkpoint no segment can be deleted, and a
-    /// batch of 69 bytes from a new producer adds several times as many to it.
+    /// batch of 69 bytes from a new producer adds several times as many to it. Segments that have yet to be created keep
+    /// their inodes likewise.
     pub(super) fn keep_room(&self, state: &State<E>) {
         let needed = Checkpoint::bytes_for(state.producers.len(), state.epochs.entries().len());
         let blocks = |bytes: u64| bytes.next_multiple_of(BLOCK_BYTES);
         let lacking =
             self.checkpoint.get().slot_bytes.map(|has| blocks(needed).saturating_sub(blocks(has)));
         let files = self.checkpoint.get().slot_bytes.iter().filter(|has| **has == 0).count();
-        let all = (lacking.iter().sum(), files as u64);
+        let uncreated = state.queue.segments.iter().filter(|it| it.is_uncreated.get()).count();
+        let all = (lacking.iter().sum(), (files + uncreated) as u64);
         self.promise.set(if state.end() > Offset::ZERO { all } else { (0, 0) });
     }
 

@@ -216,12 +216,9 @@ impl<E: Env> Moving<E> {
         }
         env.open_file(&self.to.join(MARK), Open::Create).await?.sync().await?;
         env.sync_dir(&self.to).await?;
-        if let Some(journal) = shared.journal()
-            && let Some(name) = journal.name_of(to)
-        {
-            // The log may have been in this directory before.
-            journal.forget(&name, Offset::MAX).await?;
-        }
+        // The log may have been in this directory before.
+        let (write_path, name) = shared.write_path_of(to)?;
+        write_path.journal.forget(&name, Offset::MAX).await?;
         env.rename(&self.to, to).await?;
         for above in to.ancestors().skip(1).take(2) {
             env.sync_dir(above).await?;

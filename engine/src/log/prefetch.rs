@@ -30,16 +30,14 @@ impl<E: Env> Log<E> {
                 if appends {
                     state.watches.end.prefetch();
                     state.epochs.entries().last().into_iter().for_each(value);
-                    log.registration
-                        .iter()
-                        .for_each(|registration| counted(Rc::as_ptr(registration)));
+                    counted(Rc::as_ptr(&log.registration));
                     state.producers.prefetch(false);
                 }
             }
             2 => {
                 counted(Rc::as_ptr(state.active()));
                 if appends {
-                    log.registration.iter().for_each(|registration| value(&*registration.name));
+                    value(&*log.registration.name);
                     state.producers.prefetch(true);
                 }
             }

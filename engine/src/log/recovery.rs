@@ -28,7 +28,7 @@ use super::cursor::{Cursor, Step};
 use super::damage::Damage;
 use super::holes::Holes;
 use super::swap::finish_swaps;
-use super::{Bounds, CheckpointState, Inner, Log, Mutant, Shared, State};
+use super::{Bounds, CheckpointState, Inner, Log, Mutant, Shared, State, WritePath};
 use crate::batch::Batch;
 use crate::checkpoint::{Checkpoint, SLOTS, Slots};
 use crate::config::LogConfig;
@@ -128,7 +128,6 @@ struct Scan<'a, E: Env> {
     epochs: Epochs,
     producers: Producers,
     holes: Holes,
-    has_rising_epochs: bool,
     /// See [`Checkpoint::cut`].
     was_cut: bool,
     /// The checkpoint that counts, and the number of the newest one.
@@ -191,10 +190,8 @@ impl<E: Env> Log<E> {
         shared: &Shared<E>,
         expected: Option<Expected>,
     ) -> Result<(Log<E>, Recovered), OpenError> {
-        let name = shared.journal().and_then(|journal| journal.name_of(dir));
-        if let Some((journal, name)) = shared.journal().zip(name.as_ref()) {
-            journal.write_out(name).await;
-        }
+        let (WritePath { journal, .. }, name) = shared.write_path_of(dir)?;
+        journal.write_out(&name).await;
         let (entries, slots) = match env.list(dir).await {
             Ok(entries) => {
                 let evicts = !shared.follows_clean_stop.get();
@@ -220,9 +217,9 @@ impl<E: Env> Log<E> {
             // Also when it exists: the crash may have come before its entry was durable.
             make_dir(env, dir, shared.bounds).await?;
         }
-        if let (true, Some(journal), Some(name)) = (is_new, shared.journal(), &name) {
+        if is_new {
             // Another log may have used this directory. Once there is a segment, a replay would write to it.
-            journal.forget(name, Offset::MAX).await?;
+            journal.forget(&name, Offset::MAX).await?;
         }
         // If no checkpoint decodes, another version wrote them, or they are damaged.
         let facts = slots.facts.as_ref().filter(|_| checkpoint.is_none());
@@ -303,15 +300,15 @@ impl<E: Env> Log<E> {
         state: State<E>,
         (checkpoint, committed): (CheckpointState, Offset),
     ) -> Log<E> {
-        let name = shared.journal().and_then(|journal| journal.name_of(dir));
+        let (write_path, name) = shared.write_path_of(dir).expect("the store has started");
         let appended = state.progress.appended();
         let log = Log(Rc::new_cyclic(|me: &Weak<Inner<E>>| Inner {
             env: env.clone(),
             dir: dir.to_owned(),
             identity,
             shared: shared.clone(),
-            write_path: shared.write_path(env, name.is_some()),
-            registration: name.map(|name| Rc::new(Registration::new(name, me.clone(), appended))),
+            write_path: write_path.clone(),
+            registration: Rc::new(Registration::new(name, me.clone(), appended)),
             state: state.into(),
             checkpoint: checkpoint.into(),
             committed: committed.into(),
@@ -361,7 +358,6 @@ impl<'a, E: Env> Scan<'a, E> {
             epochs: Epochs::default(),
             producers: Producers::new(config.producer_limits(), Offset::ZERO),
             holes: Holes::NONE,
-            has_rising_epochs: shared.has_rising_epochs && !is_active(StoreMutant::TrustEpochs),
             was_cut: checkpoint.is_none_or(|c| c.cut),
             checkpoint,
             sequence: 0,
@@ -613,7 +609,8 @@ impl<'a, E: Env> Scan<'a, E> {
                 Step::End => break None,
                 Step::Bad(fault) => Some(fault),
                 Step::Batch(found) if self.holes.admit(self.end, found.batch().base_offset()) => {
-                    let latest = self.epochs.latest().filter(|_| self.has_rising_epochs);
+                    let latest =
+                        self.epochs.latest().filter(|_| !is_active(StoreMutant::TrustEpochs));
                     if latest.is_some_and(|it| found.batch().leader_epoch() < it.epoch) {
                         return Err(self.damaged(segment, pos, "the leader epoch falls", None));
                     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::{Inner, Log, Mutant, ReadError, Status};
 use crate::config::LogConfig;
 use crate::disk::BLOCK_BYTES;
-use crate::env::{Env, Trouble};
+use crate::env::Env;
 use crate::ids::Offset;
 use crate::segment::{Segment, index_path, log_path};
 use crate::time::Timestamp;
@@ -277,24 +277,15 @@ impl<E: Env> Inner<E> {
 
     /// Begins a new segment at `end`, if the log still ends there; says whether it did.
     pub(super) fn roll_if_quiet(&self, end: Offset) -> bool {
-        let rolled = {
-            let mut state = self.state.borrow_mut();
-            if state.status != Status::Open || state.end() != end || state.truncating {
-                return false;
-            }
-            self.roll(&mut state)
-        };
-        let done = rolled.is_ok();
-        self.schedule_writes();
-        match rolled {
-            Ok(()) => self.maybe_sync(),
-            Err(error) if Trouble::of(&error) == Trouble::Device => {
-                self.fail("creating a segment in", &error);
-            }
-            // The next round tries again.
-            Err(_) => {}
+        let mut state = self.state.borrow_mut();
+        if state.status != Status::Open || state.end() != end || state.truncating {
+            return false;
         }
-        done
+        self.roll(&mut state);
+        drop(state);
+        self.schedule_writes();
+        self.maybe_sync();
+        true
     }
 
     /// Moves the start, or finishes a deletion that has failed halfway.

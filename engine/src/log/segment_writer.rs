@@ -99,6 +99,7 @@ impl<E: Env> Inner<E> {
             // Retention rolls logs that nobody writes to.
             drop(output);
             segment.close();
+            self.keep_room(&self.state.borrow());
             self.shared.disk.look_again();
             self.on_file_changed();
             return Ok(());

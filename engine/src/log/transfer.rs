@@ -62,7 +62,6 @@ impl<E: Env> Log<E> {
         state.ready(&self.0.shared.disk).is_ok()
             && state.damage.is_empty()
             && !state.compaction.is_running
-            && self.0.registration.is_some()
     }
 
     /// Begins to make the batches so far durable in the segments, with one flush of each volume if the logs are many.
@@ -70,8 +69,7 @@ impl<E: Env> Log<E> {
     pub fn flush_all(logs: &[Log<E>]) -> Vec<impl Future<Output = ()> + use<E>> {
         let mut by_journal: Vec<(&Journal<E>, Vec<_>)> = Vec::new();
         for log in logs.iter().filter(|log| !log.0.is_flushed()) {
-            let Some((journal, registration)) = log.0.journal() else { continue };
-            let entry = (registration.clone(), log.0.mark());
+            let (journal, entry) = (log.0.journal(), (log.0.registration.clone(), log.0.mark()));
             match by_journal.iter_mut().find(|(known, _)| known.is_same(journal)) {
                 Some((_, entries)) => entries.push(entry),
                 None => by_journal.push((journal, vec![entry])),
@@ -84,9 +82,7 @@ impl<E: Env> Log<E> {
 
     /// Makes the journal forget a log that is flushed. Logs that call this side by side share its writes.
     pub async fn leave_journal(&self) {
-        let (mark, Some((journal, registration))) = (self.0.mark(), self.0.journal()) else {
-            return;
-        };
+        let (mark, journal, registration) = (self.0.mark(), self.0.journal(), &self.0.registration);
         if self.0.is_flushed()
             && registration.forgotten.get() < mark.position
             && (is_active(TransferMutant::JournalRemembers)
@@ -98,8 +94,7 @@ impl<E: Env> Log<E> {
 
     /// Whether it has taken nothing since it [left the journal](Log::leave_journal).
     pub fn has_left_journal(&self) -> bool {
-        let forgotten = self.0.registration.as_ref().map(|it| it.forgotten.get());
-        self.0.is_flushed() && forgotten == Some(self.0.mark().position)
+        self.0.is_flushed() && self.0.registration.forgotten.get() == self.0.mark().position
     }
 
     /// Whether it can be detached now: it has left the journal, and this is its only handle. Each of its tasks has one.
@@ -114,7 +109,7 @@ impl<E: Env> Log<E> {
     pub fn detach(self) -> DetachedLog {
         assert!(self.is_detachable(), "the caller has checked it in this turn");
         let log = Rc::into_inner(self.0).expect("it has one handle");
-        log.registration.iter().for_each(|registration| registration.is_settled.set(true));
+        log.registration.is_settled.set(true);
         let state = log.state.into_inner();
         state.watches.ending().iter().for_each(Watch::close);
         DetachedLog {
@@ -150,9 +145,7 @@ impl<E: Env> Log<E> {
             ..State::opened(config, offsets, segments, known, holes, &shared.bounds)
         };
         let place = (log.dir.as_path(), log.identity);
-        let attached = Log::assemble(env, place, shared, state, (log.checkpoint, log.committed));
-        assert!(attached.has_left_journal(), "the store has a journal for its directory");
-        attached
+        Log::assemble(env, place, shared, state, (log.checkpoint, log.committed))
     }
 }
 

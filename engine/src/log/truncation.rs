@@ -174,8 +174,7 @@ impl<E: Env> Inner<E> {
 
     /// Makes the journal forget the log's entries below an offset. The segments have those batches.
     pub(super) async fn forget(&self, below: Offset) -> io::Result<()> {
-        let Some((journal, registration)) = self.journal() else { return Ok(()) };
-        let forgotten = journal.forget(&registration.name, below).await;
+        let forgotten = self.journal().forget(&self.registration.name, below).await;
         forgotten.inspect_err(|error| self.fail("writing the journal of", error))
     }
 

@@ -326,8 +326,7 @@ impl<E: Env> Inner<E> {
     /// Whether the log's epochs agree with a batch. They say nothing of offsets below its start.
     pub(super) fn has_epoch_of(&self, header: &Header) -> bool {
         let known = || self.state.borrow().epochs.epoch_at(header.last_offset());
-        !self.shared.has_rising_epochs
-            || known().is_none_or(|known| known == header.leader_epoch())
+        known().is_none_or(|known| known == header.leader_epoch())
             || is_active(StoreMutant::TrustEpochs)
     }
 

@@ -14,6 +14,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use super::{AppendError, Inner, Log, Shared, State, Writeback, segment_writer};
 use crate::batch::{Checked, Header};
 use crate::disk::{ROOMY_BYTES, blocks_added};
 use crate::env::{BLOCK_ALIGN, Env, Queue};
-use crate::journal::{At, Journal, Kind, Registration};
+use crate::journal::{At, Journal, Kind};
 use crate::mutants::{StoreMutant, is_active};
 use crate::progress::{Mark, Position};
 use crate::segment::{SECTOR, Segment};
@@ -33,7 +34,7 @@ use crate::wait::Closed;
 /// adds little to a frame's latency, and the device flushes few large writes faster than many small ones.
 const GATHERED_TIMES_MAX: u64 = 4;
 
-/// When the logs of a shard write: see [`super::Shared::with_write_behind`].
+/// When the logs of a store write.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteBehind {
     /// A log with so many unsynced bytes bypasses the journal. Its own flush then costs less than
@@ -56,21 +57,24 @@ impl Default for WriteBehind {
     }
 }
 
-/// The way of a log's batches to its segments. It is chosen when the log is opened.
+/// The parts of a store that bring its logs' batches to the device.
+#[derive_where(Clone)]
 pub(crate) struct WritePath<E: Env> {
+    pub journal: Journal<E>,
     pub writeback: Rc<Writeback<E>>,
     pub settings: WriteBehind,
-    /// See [`super::blocking`].
-    pub is_blocking: bool,
 }
 
 impl<E: Env> Shared<E> {
-    /// The path of a log that the journal has a name for, or not.
-    pub(super) fn write_path(&self, env: &E, is_journaled: bool) -> WritePath<E> {
-        match self.write_behind.zip(self.writeback().cloned()).filter(|_| is_journaled) {
-            Some((settings, writeback)) => WritePath { writeback, settings, is_blocking: false },
-            None => WritePath::blocking(env),
-        }
+    /// The write path of the log in `dir`, and the journal's name for that log.
+    pub(super) fn write_path_of(&self, dir: &Path) -> io::Result<(&WritePath<E>, Rc<str>)> {
+        let path =
+            self.write_path().ok_or_else(|| io::Error::other("the store has not started"))?;
+        let name = path.journal.name_of(dir).ok_or_else(|| {
+            let why = format!("{} is not in the directory of its store", dir.display());
+            io::Error::new(io::ErrorKind::InvalidInput, why)
+        })?;
+        Ok((path, name))
     }
 }
 
@@ -109,9 +113,8 @@ impl<E: Env> Log<E> {
 }
 
 impl<E: Env> Inner<E> {
-    /// The journal, and the log's identity in it.
-    pub(super) fn journal(&self) -> Option<(&Journal<E>, &Rc<Registration>)> {
-        self.shared.journal().zip(self.registration.as_ref())
+    pub(super) fn journal(&self) -> &Journal<E> {
+        &self.write_path.journal
     }
 
     pub(super) fn writeback(&self) -> &Writeback<E> {
@@ -210,7 +213,7 @@ impl<E: Env> Inner<E> {
         }
         drop(state);
         let usual = settings.gathered_bytes;
-        let frame_bytes = self.shared.journal().map_or(0, Journal::frame_bytes);
+        let frame_bytes = self.journal().frame_bytes();
         let gathered_bytes =
             (frame_bytes / 2).clamp(usual, usual.saturating_mul(GATHERED_TIMES_MAX));
         let gathered_bytes = gathered_bytes.min(writeback.gathered_bytes_max());
@@ -281,7 +284,7 @@ impl<E: Env> Inner<E> {
         if from >= state.end() || !state.status.is_at_work() {
             return true;
         }
-        let (journal, registration) = self.journal().expect("an unwritten batch has a journal");
+        let (journal, registration) = (self.journal(), &self.registration);
         let segment = state.active().clone();
         // A replay creates no file.
         if from < segment.base || segment.is_uncreated.get() {

@@ -1,5 +1,4 @@
-//! Batches are put into segments here, through [`super::write_behind`] or a [blocking](super::blocking) write, and
-//! errors of the device are handled.
+//! Batches are put into segments here, through [`super::write_behind`], and errors of the device are handled.
 //!
 //! * A failed write or sync is final for the directory ([`super::Disk`]). Whatever completes after
 //!   it counts for nothing: a sync that succeeds after one that failed may have lost data.
@@ -18,10 +17,10 @@ use zerocopy::IntoBytes;
 use super::{AppendError, Durability, Inner, Mutant, State, Status};
 use crate::batch::{Checked, Header, Stamp};
 use crate::disk::{DECISION_PERCENT, EMPTY_MARKER_PERCENT, MARKER_PERCENT, blocks_added};
-use crate::env::{Env, Open, Queue, Trouble, patiently};
+use crate::env::{Env, Queue, Trouble, patiently};
 use crate::epochs::TooManyEpochs;
 use crate::ids::Offset;
-use crate::journal::{At, Journal, Kind};
+use crate::journal::{At, Kind};
 use crate::progress::Position;
 use crate::segment::index::Index;
 use crate::segment::markers::Ended;
@@ -89,8 +88,8 @@ impl<E: Env> Inner<E> {
             if state.must_roll(state.active().size.get(), first, at.base_offset, (now, ages)) {
                 // A new segment takes an inode, even if its batch is refused.
                 let kept = state.reserve_percent([*first].into_iter());
-                self.ensure_room(state.active(), 0, first.size(), (kept, now))?;
-                self.roll(state)?;
+                self.ensure_room(0, first.size(), (kept, now))?;
+                self.roll(state);
             }
             let segment = state.active().clone();
             segment.begin_time(first.max_timestamp(), now);
@@ -131,7 +130,7 @@ impl<E: Env> Inner<E> {
         let end = at.base_offset.plus(u64::from(last.last_offset_delta()) + 1);
         let kept = state.reserve_percent(run.iter().map(|(batch, _)| *batch));
         let pos = segment.size.get();
-        self.ensure_room(segment, pos, len, (kept, now))?;
+        self.ensure_room(pos, len, (kept, now))?;
         // The records go from the request to the cache. Only their headers are made anew.
         let headers: SmallVec<[Header; 4]> =
             run.iter().map(|(batch, at)| batch.stamped(*at)).collect();
@@ -139,22 +138,19 @@ impl<E: Env> Inner<E> {
         let parts = || stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
         let needs_sync = state.required() == Durability::Synced;
         let (base, may_journal) = (state.end(), needs_sync && !self.is_bulk(state, len));
-        match self.write_path.is_blocking {
-            true => self.write_through(state, segment, end, parts())?,
-            false => self.enqueue(state, len, stamped())?,
-        }
+        self.enqueue(state, len, stamped())?;
         stamped().fold(base, |from, (header, batch)| state.note(segment, from, header, batch, now));
         let mut unjournaled = segment.unjournaled.borrow_mut();
         let before = unjournaled.before(pos);
-        let journal = self.journal().filter(|_| may_journal);
-        let journal = journal.filter(|(journal, registration)| {
+        let journal = Some(self.journal()).filter(|_| may_journal);
+        let journal = journal.filter(|journal| {
             let at = At { segment: segment.base, pos: pos - before.len() as u64, end };
             let own = stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
             let (mark, parts) = (state.progress.mark(), std::iter::once(before).chain(own));
-            journal.put(Kind::Synced, registration, (at, mark), before.len() + len, parts)
+            journal.put(Kind::Synced, &self.registration, (at, mark), before.len() + len, parts)
         });
         match journal {
-            Some((journal, _)) => {
+            Some(journal) => {
                 *unjournaled = SectorStart::default();
                 if self.is_nearly_bulk(state) {
                     journal.hurry();
@@ -174,50 +170,34 @@ impl<E: Env> Inner<E> {
     }
 
     /// Fails unless `len` bytes at `pos` leave `kept` percent of the reserve. One byte may begin a block.
-    fn ensure_room(
-        &self,
-        active: &Segment<E>,
-        pos: u64,
-        len: usize,
-        (kept, now): (u8, Timestamp),
-    ) -> io::Result<()> {
+    fn ensure_room(&self, pos: u64, len: usize, (kept, now): (u8, Timestamp)) -> io::Result<()> {
         let added = blocks_added(pos..pos + len as u64);
         let has_room = |file: &E::File| {
             self.shared.disk.has_room(file, &self.dir, added.max(len as u64), kept)
         };
-        let fits = if self.write_path.is_blocking {
-            kept == 0 || has_room(&*self.file_blocking(active, Open::Write)?)
-        } else {
-            self.shared.disk.expire_look(now);
-            // A journal without a file waits for room itself.
-            let file = self.shared.journal().and_then(Journal::file);
-            file.is_some_and(|file| (kept == 0 && added == 0) || has_room(file))
-        };
+        self.shared.disk.expire_look(now);
+        // A journal without a file waits for room itself.
+        let file = self.journal().file();
+        let fits = file.is_some_and(|file| (kept == 0 && added == 0) || has_room(file));
         if fits { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
     /// Begins a new segment at the end of the log, unless another task has just done that.
-    pub(super) fn roll(&self, state: &mut State<E>) -> io::Result<()> {
+    pub(super) fn roll(&self, state: &mut State<E>) {
         if state.active().base == state.end() {
-            return Ok(());
+            return;
         }
         let segment = Segment::new(state.end(), 0);
-        if self.write_path.is_blocking {
-            self.file_blocking(&segment, Open::Create)?;
-            // Retention rolls logs that nobody writes to.
-            segment.close();
-        } else {
-            self.trim_active(state, 0);
-            segment.is_uncreated.set(true);
-            state.queue.push(&segment);
-            state.progress.on_file_change();
-        }
+        self.trim_active(state, 0);
+        segment.is_uncreated.set(true);
+        state.queue.push(&segment);
+        state.progress.on_file_change();
         *segment.index.borrow_mut() = Some(Index::new(state.config.index_interval_bytes));
         self.shared.on_closed(state.active());
         state.segments.push_back(segment);
         state.progress.on_rolled();
+        self.keep_room(state);
         self.shared.disk.look_again();
-        Ok(())
     }
 
     /// Wakes the waiters, and ensures that the new batches become as durable as required.
@@ -239,8 +219,7 @@ impl<E: Env> Inner<E> {
             }
         }
         // A segment that was rolled for a refused batch keeps its descriptor until it is flushed.
-        let has_rolled = put.is_err() && self.state.borrow().progress.has_rolled();
-        if has_rolled || self.state.borrow().progress.has_remains() {
+        if put.is_err() && self.state.borrow().progress.has_rolled() {
             self.start_sync();
         }
         let error = match put {

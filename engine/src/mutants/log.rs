@@ -31,8 +31,6 @@ pub enum Mutant {
     CutDamage,
     /// The bytes after a cut stay in the file.
     KeepCutBytes,
-    /// The remains of a refused write stay in the file.
-    KeepRefused,
     /// A saved index is taken as it is, and its entries are not compared with the segment.
     TrustIndex,
     /// Producers are not read back when a log is opened: retries are appended twice.
@@ -95,7 +93,7 @@ impl Mutant {
     /// All mutants that a single log can expose: [`Mutant::ReplayOtherDevice`] needs a broker,
     /// [`Mutant::ReviveJournal`] a journal without a shard, and
     /// [`Mutant::TakeGoneForNew`] and [`Mutant::IgnoreLostFiles`] a cluster.
-    pub const ALL: [Mutant; 39] = [
+    pub const ALL: [Mutant; 38] = [
         Mutant::SkipSync,
         Mutant::AnswerEarly,
         Mutant::IgnoreFailedSync,
@@ -108,7 +106,6 @@ impl Mutant {
         Mutant::RemoveEarly,
         Mutant::CutDamage,
         Mutant::KeepCutBytes,
-        Mutant::KeepRefused,
         Mutant::TrustIndex,
         Mutant::ForgetProducers,
         Mutant::CutUnsynced,

@@ -5,16 +5,19 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use engine::Store;
 use engine::batch::{BatchBuilder, Codec, IN_TURN_RECORDS_MAX, NewRecord, batches, check_trusted};
 use engine::config::LogConfig;
 use engine::env::Env;
 use engine::env::real::{self, RealEnv, Runtime};
 use engine::env::sim::{Random, Stream};
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
-use engine::log::{Bounds, Cleaner, Compacted, Limit, Log, Shared};
+use engine::log::{Cleaner, Compacted, Limit, Log};
 use engine::time::Timestamp;
 
-async fn open(env: &RealEnv, dir: &Path, segment_bytes: u64) -> Log<RealEnv> {
+type Shard = (RealEnv, Store);
+
+async fn open((env, store): &Shard, dir: &Path, segment_bytes: u64) -> Log<RealEnv> {
     let topic = TopicId::from_bytes([7; 16]);
     let identity = TopicPartition { topic, partition: PartitionIndex(0) };
     let config = LogConfig {
@@ -25,12 +28,11 @@ async fn open(env: &RealEnv, dir: &Path, segment_bytes: u64) -> Log<RealEnv> {
         flush_messages: 1_000_000,
         ..LogConfig::default()
     };
-    let shared = Shared::new(Bounds::default());
-    Log::open(env, dir, identity, Rc::new(config), &shared).await.expect("it opens").0
+    Log::open(env, dir, identity, Rc::new(config), store.shared()).await.expect("it opens").0
 }
 
 /// The same log, with every segment but the last one finished.
-async fn reopen(env: &RealEnv, log: Log<RealEnv>, segment_bytes: u64) -> Log<RealEnv> {
+async fn reopen(env: &Shard, log: Log<RealEnv>, segment_bytes: u64) -> Log<RealEnv> {
     log.close().await.expect("it closes");
     open(env, log.dir(), segment_bytes).await
 }
@@ -112,7 +114,7 @@ async fn compact_all(log: &Log<RealEnv>, dedupe_bytes: usize) -> (Compacted, Dur
     (sum, begun.elapsed())
 }
 
-async fn keeps_the_newest(env: RealEnv, dir: PathBuf, load: Load) {
+async fn keeps_the_newest(env: Shard, dir: PathBuf, load: Load) {
     let log = open(&env, &dir, 60_000).await;
     let newest = load.append(&log).await;
     let log = reopen(&env, log, 60_000).await;
@@ -144,11 +146,15 @@ async fn keeps_the_newest(env: RealEnv, dir: PathBuf, load: Load) {
 }
 
 /// Runs on a shard that has a directory.
-fn on_a_shard(run: impl AsyncFnOnce(RealEnv, PathBuf)) {
+fn on_a_shard(run: impl AsyncFnOnce(Shard, PathBuf)) {
     // Beside the test binary, because /tmp may be memory.
     let beside = std::env::current_exe().expect("it runs").parent().expect("a folder").to_owned();
     let dir = tempfile::tempdir_in(beside).expect("a folder");
-    real::run(Runtime::Uring, |env| run(env, dir.path().join("topic/0"))).expect("it runs");
+    let body = async |env: RealEnv| {
+        let store = Store::open(&env, dir.path()).await.expect("it opens");
+        run((env, store), dir.path().join("topic/0")).await;
+    };
+    real::run(Runtime::Uring, body).expect("it runs");
 }
 
 #[test]
@@ -172,7 +178,7 @@ fn a_round_closes_the_files_that_it_has_replaced_even_beside_a_move() {
                     most.get()
                         .max(files.filter(|it| it.starts_with(&dir) && is_removed(it)).count()),
                 );
-                env.sleep_until(env.now().after(Duration::from_millis(5))).await;
+                env.0.sleep_until(env.0.now().after(Duration::from_millis(5))).await;
             }
         };
         let (done, _) = futures_lite::future::or(compact_all(&log, 1 << 20), count).await;

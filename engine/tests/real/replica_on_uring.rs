@@ -9,17 +9,17 @@ use engine::config::LogConfig;
 use engine::env::real::{self, RealEnv, Runtime};
 use engine::env::sim::Sim;
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
-use engine::log::{Bounds, Limit, Log, Shared};
+use engine::log::{Limit, Log};
+use engine::{Store, StoreOptions};
 
 use crate::model::batches::{Sent, Shape, Stored, split};
 use crate::model::transactions::Part;
 
-async fn open(env: &RealEnv, dir: &Path) -> Log<RealEnv> {
+async fn open(env: &RealEnv, store: &Store, dir: &Path) -> Log<RealEnv> {
     let topic = TopicId::from_bytes([7; 16]);
     let identity = TopicPartition { topic, partition: PartitionIndex(0) };
     let config = LogConfig { segment_bytes: 40_000, ..LogConfig::default() };
-    let shared = Shared::new(Bounds { checkpoint_bytes: 50_000, ..Bounds::default() });
-    Log::open(env, dir, identity, Rc::new(config), &shared).await.expect("it opens").0
+    Log::open(env, dir, identity, Rc::new(config), store.shared()).await.expect("it opens").0
 }
 
 /// Batches of one leader, from `base` on.
@@ -76,7 +76,10 @@ async fn holds(log: &Log<RealEnv>, all: &[Stored]) {
 }
 
 async fn live(env: RealEnv, dir: PathBuf) {
-    let mut log = open(&env, &dir).await;
+    let mut options = StoreOptions::default();
+    options.bounds.checkpoint_bytes = 50_000;
+    let (store, dir) = (Store::open_with(&env, &dir, options).await.unwrap(), dir.join("topic/0"));
+    let mut log = open(&env, &store, &dir).await;
     let mut stored = of_leader(1, 0, 60);
     replicate(&log, &stored).await;
     // Back into older segments, into the active one, and to a boundary between two leaders.
@@ -94,7 +97,7 @@ async fn live(env: RealEnv, dir: PathBuf) {
         holds(&log, &stored).await;
         if epoch % 2 == 0 {
             log.close().await.expect("the device works");
-            log = open(&env, &dir).await;
+            log = open(&env, &store, &dir).await;
             holds(&log, &stored).await;
         }
     }
@@ -103,7 +106,7 @@ async fn live(env: RealEnv, dir: PathBuf) {
         let stored = of_leader(epoch, at, 20);
         replicate(&log, &stored).await;
         log.close().await.expect("the device works");
-        log = open(&env, &dir).await;
+        log = open(&env, &store, &dir).await;
         assert_eq!(log.start().value(), at);
         holds(&log, &stored).await;
     }
@@ -116,8 +119,7 @@ fn a_follower_takes_and_takes_back() {
     for place in [beside.as_path(), Path::new("/dev/shm")] {
         if place.is_dir() {
             let dir = tempfile::tempdir_in(place).expect("a folder");
-            real::run(Runtime::Uring, |env| live(env, dir.path().join("topic/0")))
-                .expect("it runs");
+            real::run(Runtime::Uring, |env| live(env, dir.path().to_owned())).expect("it runs");
         }
     }
 }

@@ -12,11 +12,22 @@ use engine::env::sim::{Fault, Node, OpKind, Sim, SimEnv};
 use engine::ids::{
     LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition,
 };
-use engine::journal::{Journal, Limits};
 use engine::log::{Bounds, Log, Shared};
 use engine::segment::markers::MARKERS_MAX;
 use engine::time::Timestamp;
+use engine::{Store, StoreOptions};
 use futures_lite::future::poll_once;
+
+/// The shared state of a new store in `/data`.
+pub async fn start(env: &SimEnv, bounds: Bounds) -> Shared<SimEnv> {
+    start_with(env, |options| options.bounds = bounds).await
+}
+
+pub async fn start_with(env: &SimEnv, change: impl FnOnce(&mut StoreOptions)) -> Shared<SimEnv> {
+    let mut options = StoreOptions::default();
+    change(&mut options);
+    Store::open_with(env, "/data", options).await.expect("a healthy disk").shared().clone()
+}
 
 pub async fn open(
     env: &SimEnv,
@@ -49,11 +60,12 @@ fn a_segment_ends_for_its_age_when_the_one_before_has_its_name() {
     let env = node.env();
     node.run(async {
         let config = LogConfig { segment_ms: 1, ..LogConfig::default() };
-        let log = open(&env, 0, config, &Shared::new(Bounds::default())).await;
+        let log = open(&env, 0, config, &start(&env, Bounds::default()).await).await;
         (0..100).for_each(|at| append(&log, at * 10));
-        assert_eq!(segments(&node), 2);
         log.flush().await.expect("a healthy disk");
+        assert_eq!(segments(&node), 2);
         append(&log, 2_000);
+        log.flush().await.expect("a healthy disk");
         assert_eq!(segments(&node), 3);
     })
     .expect("it runs");
@@ -65,10 +77,7 @@ fn a_journal_waits_until_there_is_a_descriptor_for_the_volume() {
     let node = sim.node();
     let env = node.env();
     node.run(async {
-        let shared = Shared::new(Bounds::default());
-        let limits = Limits { part_bytes: 64 << 10, ..Limits::default() };
-        let journal = Journal::open(&env, Path::new("/data"), 0, &shared.disk, limits).await;
-        shared.set_journal(journal.expect("there is room"));
+        let shared = start_with(&env, |it| it.journal.part_bytes = 64 << 10).await;
         node.disk().fail(Fault::emfile(OpKind::SyncVolume).times(2));
         let mut logs = Vec::new();
         for index in 0..20 {
@@ -91,10 +100,7 @@ fn logs_that_are_not_in_use_hold_no_descriptor() {
     node.disk().set_open_files_max(LOGS as usize / 2);
     let env = node.env();
     node.run(async {
-        let shared = Shared::new(Bounds { old_files_max: 4, ..Bounds::default() });
-        let journal =
-            Journal::open(&env, Path::new("/data"), 0, &shared.disk, Limits::default()).await;
-        shared.set_journal(journal.expect("there is room"));
+        let shared = start(&env, Bounds { old_files_max: 4, ..Bounds::default() }).await;
         let mut logs = Vec::new();
         for index in 0..LOGS {
             logs.push(open(&env, index, LogConfig::default(), &shared).await);
@@ -123,7 +129,7 @@ fn more_logs_are_written_to_than_there_are_descriptors() {
         node.disk().set_open_files_max(LOGS as usize / 3);
         let env = node.env();
         node.run(async {
-            let shared = Shared::new(Bounds { written_files_max: 4, ..Bounds::default() });
+            let shared = start(&env, Bounds { written_files_max: 4, ..Bounds::default() }).await;
             let config = LogConfig { flush_messages: u64::MAX, ..LogConfig::default() };
             let mut logs = Vec::new();
             for index in 0..LOGS {
@@ -159,7 +165,7 @@ fn logs_that_all_roll_at_once_get_on_with_few_descriptors() {
         let node = sim.node();
         let env = node.env();
         node.run(async {
-            let shared = Shared::new(Bounds { written_files_max: LOGS, ..Bounds::default() });
+            let shared = start(&env, Bounds { written_files_max: LOGS, ..Bounds::default() }).await;
             let config = LogConfig { segment_ms: 1, ..LogConfig::default() };
             let mut logs = Vec::new();
             for index in 0..LOGS {
@@ -184,14 +190,16 @@ fn a_segment_ends_at_its_limit_of_markers() {
     let node = sim.node();
     let env = node.env();
     node.run(async {
-        let log = open(&env, 0, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        let log = open(&env, 0, LogConfig::default(), &start(&env, Bounds::default()).await).await;
         let by = Producer { id: ProducerId(1), epoch: ProducerEpoch(0), base_sequence: None };
         let marker = BatchBuilder::marker(Marker::Abort, by, 0, Timestamp(1));
         let marker = marker.build().expect("uncompressed");
         let marker = check_trusted(&marker).expect("sound");
         (0..MARKERS_MAX).for_each(|_| _ = log.append(&marker, LeaderEpoch(0)).expect("taken"));
+        log.flush().await.expect("a healthy disk");
         assert_eq!(segments(&node), 1);
         log.append(&marker, LeaderEpoch(0)).expect("taken");
+        log.flush().await.expect("a healthy disk");
         assert_eq!(segments(&node), 2);
     })
     .expect("it runs");
@@ -204,7 +212,7 @@ fn a_retired_log_holds_no_descriptor() {
     node.disk().set_open_files_max(10);
     let env = node.env();
     node.run(async {
-        let shared = Shared::new(Bounds::default());
+        let shared = start(&env, Bounds::default()).await;
         let config = LogConfig { flush_messages: u64::MAX, ..LogConfig::default() };
         let mut retired = Vec::new();
         for index in 0..30 {
@@ -225,7 +233,7 @@ fn checkpoints_and_indexes_leave_the_reserve_and_let_a_full_disk_delete() {
         node.disk().set_capacity(Some(2 << 20));
         let env = node.env();
         node.run(async {
-            let (shared, mut logs) = (Shared::new(Bounds::default()), Vec::new());
+            let (shared, mut logs) = (start(&env, Bounds::default()).await, Vec::new());
             for index in 0..count {
                 let config = LogConfig { reserve_percent: 100, ..LogConfig::default() };
                 logs.push(open(&env, index, config, &shared).await);
@@ -262,7 +270,7 @@ fn a_shard_has_a_limit_of_small_segments() {
     let node = sim.node();
     let env = node.env();
     node.run(async {
-        let shared = Shared::new(Bounds { small_segments_max: 10, ..Bounds::default() });
+        let shared = start(&env, Bounds { small_segments_max: 10, ..Bounds::default() }).await;
         let config = LogConfig { segment_ms: 1, ..LogConfig::default() };
         let logs = [open(&env, 0, config, &shared).await, open(&env, 1, config, &shared).await];
         let write = async |log: &Log<SimEnv>| {

@@ -3,12 +3,12 @@
 use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, check_trusted};
 use engine::config::LogConfig;
 use engine::env::sim::Sim;
-use engine::env::{Env, File, Open};
+use engine::env::{File, Open};
 use engine::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use engine::log::{Bounds, Limit, Log, Shared};
+use engine::log::{Bounds, Limit, Log};
 use engine::time::Timestamp;
 
-use crate::descriptors::{append, open};
+use crate::descriptors::{append, open, start};
 
 /// Damage shows which bytes a search reads.
 #[test]
@@ -17,7 +17,7 @@ fn a_search_by_time_reads_only_near_its_result() {
     let node = sim.node();
     let env = node.env();
     node.run(async {
-        let log = open(&env, 0, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        let log = open(&env, 0, LogConfig::default(), &start(&env, Bounds::default()).await).await;
         for time in 0..1_000 {
             let mut builder = BatchBuilder::new(1 << 20);
             let (timestamp, value) = (Timestamp(time), Some(&[7; 1_000][..]));
@@ -49,7 +49,7 @@ fn a_start_and_a_search_by_time_pass_over_older_segments() {
     let env = node.env();
     node.run(async {
         let config = LogConfig { segment_bytes: 50_000, ..LogConfig::default() };
-        let shared = Shared::new(Bounds::default());
+        let shared = start(&env, Bounds::default()).await;
         let log = open(&env, 0, config, &shared).await;
         (0..200).for_each(|time| append(&log, time));
         log.close().await.expect("a healthy disk");
@@ -57,7 +57,8 @@ fn a_start_and_a_search_by_time_pass_over_older_segments() {
         older.retain(|path| path.ends_with(".log") || path.ends_with(".index"));
         for path in older.iter().filter(|path| !path.contains("0184.")) {
             let file = env.open(path.as_ref(), Open::Write).expect("it is there");
-            let len = if path.ends_with(".log") { file.len().expect("it has one") } else { 8 };
+            let len =
+                if path.ends_with(".log") { file.size().await.expect("it has one") } else { 8 };
             file.put(&vec![0; len as usize], 0).expect("it has room");
         }
         let reopened = Log::reopen(&env, log.dir(), log.identity(), config.into(), &shared).await;
@@ -78,7 +79,7 @@ fn a_checkpoint_only_adds_to_the_index_file() {
     let node = sim.node();
     let env = node.env();
     node.run(async {
-        let log = open(&env, 0, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        let log = open(&env, 0, LogConfig::default(), &start(&env, Bounds::default()).await).await;
         let index = log.dir().join(format!("{:020}.index", 0));
         let mut before = Vec::new();
         for batches in [500, 1, 20] {
@@ -99,7 +100,7 @@ fn a_truncation_reads_only_from_the_last_checkpoint_below_its_cut() {
     let node = sim.node();
     let env = node.env();
     node.run(async {
-        let log = open(&env, 0, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        let log = open(&env, 0, LogConfig::default(), &start(&env, Bounds::default()).await).await;
         (0..500).for_each(|_| append(&log, 0));
         log.set_committed(log.end());
         log.maintain().await.expect("a healthy disk");

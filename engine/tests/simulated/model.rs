@@ -21,7 +21,7 @@ use engine::config::LogConfig;
 use engine::env::Env;
 use engine::env::sim::{Random, Sim, SimEnv, seeds};
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
-use engine::journal::{self, Journal};
+use engine::journal::{self};
 use engine::log::{AppendError, Bounds, Durability, Log, Shared};
 use engine::producers::ProducerError;
 use futures_lite::future::poll_once;
@@ -102,29 +102,21 @@ impl World {
             gathered_bytes: random.between(1, 20_000),
             delay: Duration::from_millis(random.between(1, 20)),
         };
-        let mut shared = Shared::new(bounds).with_write_behind(write_behind);
-        if random.chance(3, 4) {
-            let limits = journal::Limits {
-                part_bytes: random.between(1, 20) * 8_192,
-                batch_bytes_max: random.between(500, 100_000) as usize,
-                waiting_bytes_max: 20_000,
-                linger: Duration::from_micros(random.below(3) * 500),
-                mutant: None,
-            };
-            let data = Path::new("/data");
-            env.create_dir(data).await.unwrap();
-            if random.chance(1, 3) {
-                let opened = Journal::open(&env, data, 0, &shared.disk, limits).await;
-                shared.set_journal(opened.unwrap());
-            } else {
-                let mut options = engine::StoreOptions::default();
-                (options.journal, options.bounds, options.write_behind) =
-                    (limits, bounds, write_behind);
-                options.cache_bytes = random.below(200_000) as usize;
-                shared =
-                    engine::Store::open_with(&env, data, options).await.unwrap().shared().clone();
-            }
+        let mut options = engine::StoreOptions::default();
+        (options.bounds, options.write_behind) = (bounds, write_behind);
+        options.journal = journal::Limits {
+            part_bytes: random.between(1, 20) * 8_192,
+            batch_bytes_max: random.between(500, 100_000) as usize,
+            waiting_bytes_max: 20_000,
+            linger: Duration::from_micros(random.below(3) * 500),
+            mutant: None,
+        };
+        options.cache_bytes = random.below(200_000) as usize;
+        if random.chance(1, 3) {
+            (options.io_mode, options.journal_bytes) = (engine::store::IoMode::Buffered, 0);
         }
+        let store = engine::Store::open_with(&env, "/data", options).await.unwrap();
+        let shared = store.shared().clone();
         let mut config = random_config(&random);
         World::make_compacting(&mut config, keys, &random);
         let (log, recovered) =

@@ -1,15 +1,13 @@
 //! One owner has the flushes of hundreds of logs due at once. Only its own logs wait for them.
 
-use std::path::Path;
 use std::time::Duration;
 
 use engine::config::LogConfig;
 use engine::env::Env;
 use engine::env::sim::{Sim, SimEnv};
-use engine::journal::{Journal, Limits};
-use engine::log::{Bounds, Log, Shared};
+use engine::log::Log;
 
-use crate::descriptors::{append, open};
+use crate::descriptors::{append, open, start_with};
 
 const CROWD: usize = 400;
 
@@ -23,10 +21,11 @@ fn flushed_during(
     let node = sim.node();
     let env = node.env();
     let flushed = node.run(async {
-        let shared = Shared::new(Bounds::default());
-        let limits = Limits { part_bytes: 64 << 10, ..Limits::default() };
-        let journal = Journal::open(&env, Path::new("/data"), 0, &shared.disk, limits).await;
-        shared.set_journal(journal.expect("there is room"));
+        let only_journal = |it: &mut engine::StoreOptions| {
+            (it.journal.part_bytes, it.journal_bytes) = (64 << 10, 0);
+            it.write_behind.bulk_bytes = u64::MAX;
+        };
+        let shared = start_with(&env, only_journal).await;
         let of =
             |owner, flush_messages| LogConfig { owner, flush_messages, ..LogConfig::default() };
         let other = open(&env, -1, of(2, flush_messages), &shared).await;

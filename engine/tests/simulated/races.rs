@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use engine::StoreOptions;
 use engine::batch::{
     BatchBuilder, Codec, Marker, NewRecord, Producer, Sequence, batches, check_trusted,
 };
@@ -11,13 +12,12 @@ use engine::config::LogConfig;
 use engine::env::sim::{End, Random, Sim, SimEnv, Stream, seeds};
 use engine::env::{Env, File, Open};
 use engine::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use engine::journal::{self, Journal, Limits};
 use engine::log::{Bounds, Cleaner, CompactError, Limit, Log, Shared};
 use engine::producers::transactions::Ending;
 use engine::time::Timestamp;
 use futures_lite::future::zip;
 
-use super::descriptors::open;
+use super::descriptors::{open, start, start_with};
 
 /// Operations of each of the four tasks.
 const STEPS: usize = 30;
@@ -100,11 +100,10 @@ pub async fn work(env: &SimEnv, log: &Log<SimEnv>, random: Random) {
 pub async fn begin(env: &SimEnv, config: &LogConfig) -> (Log<SimEnv>, Shared<SimEnv>) {
     // Compaction splits the longer segments.
     let bounds = Bounds { rewritten_bytes_max: 500, ..Bounds::default() };
-    let (data, shared) =
-        (Path::new("/data"), Shared::new(bounds).with_write_behind(Default::default()));
-    journal::recover(env, data, None).await.expect("a healthy device");
-    let limits = Limits { part_bytes: 32 << 10, ..Limits::default() };
-    shared.set_journal(Journal::open(env, data, 0, &shared.disk, limits).await.expect("room"));
+    let small = |it: &mut StoreOptions| {
+        (it.bounds, it.journal.part_bytes, it.journal_bytes) = (bounds, 32 << 10, 0);
+    };
+    let shared = start_with(env, small).await;
     (open(env, 0, *config, &shared).await, shared)
 }
 
@@ -150,7 +149,7 @@ fn a_log_that_compaction_makes_longer_leaves_the_reserve_alone() {
             reserve_percent: 100,
             ..LogConfig::default()
         };
-        let log = open(&env, 0, config, &Shared::new(Bounds::default())).await;
+        let log = open(&env, 0, config, &start(&env, Bounds::default()).await).await;
         append(&log, env.wall(), 0..10_000);
         append(&log, env.wall(), 0..1);
         log.flush().await.expect("a healthy device");
@@ -178,7 +177,8 @@ fn compaction_frees_a_full_disk_whose_first_segment_it_cannot_copy() {
         let (segment_bytes, reserve_percent) = (300_000, 100);
         let config =
             LogConfig { compacts: true, segment_bytes, reserve_percent, ..LogConfig::default() };
-        let log = open(&env, 0, config, &Shared::new(Bounds::default())).await;
+        let shared = start_with(&env, |it| it.journal.part_bytes = 8_192).await;
+        let log = open(&env, 0, config, &shared).await;
         append(&log, env.wall(), 1_000..26_000);
         for _ in 0..1_500 {
             append(&log, env.wall(), 0..1_000);
@@ -208,7 +208,7 @@ fn a_cleaner_may_give_up_on_batches_that_decompress_out_of_all_proportion() {
         let batch = builder.build().expect("it is a batch");
         // A round reads each batch twice, and not the last one.
         for (count, is_costly) in [(8, false), (40, true)] {
-            let log = open(&env, count, config, &Shared::new(Bounds::default())).await;
+            let log = open(&env, count, config, &start(&env, Bounds::default()).await).await;
             for _ in 0..count {
                 log.append(&check_trusted(&batch).expect("sound"), LeaderEpoch(0)).expect("room");
                 log.flush().await.expect("a healthy device");
@@ -231,7 +231,7 @@ fn timestamps_alone_make_only_so_many_small_segments() {
     let node = sim.node();
     let env = node.env();
     node.run(async {
-        let log = open(&env, 0, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        let log = open(&env, 0, LogConfig::default(), &start(&env, Bounds::default()).await).await;
         let segments = || node.disk().files().iter().filter(|name| name.ends_with(".log")).count();
         for week in 0..101 {
             if week == 100 {
@@ -257,7 +257,7 @@ fn a_backfill_is_retained_no_longer_than_if_its_segments_had_rolled() {
         node.run(async {
             let config =
                 LogConfig { segment_ms, retention_ms: Some(24 * HOUR), ..LogConfig::default() };
-            let log = open(&env, 0, config, &Shared::new(Bounds::default())).await;
+            let log = open(&env, 0, config, &start(&env, Bounds::default()).await).await;
             for age in (0..400).rev() {
                 append(&log, Timestamp(env.wall().0 - (age * HOUR + HOUR / 2) as i64), 0..1);
                 log.flush().await.expect("a healthy device");
@@ -278,7 +278,7 @@ fn a_move_keeps_few_segments_open() {
     let env = node.env();
     node.run(async {
         let config = LogConfig { segment_bytes: 1, ..LogConfig::default() };
-        let shared = Shared::new(Bounds { old_files_max: 8, ..Bounds::default() });
+        let shared = start(&env, Bounds { old_files_max: 8, ..Bounds::default() }).await;
         let log = open(&env, 0, config, &shared).await;
         for _ in 0..400 {
             append(&log, Timestamp(1), 0..1);
@@ -301,7 +301,7 @@ fn a_segment_that_grows_when_it_is_rewritten_is_split_at_the_limit() {
         let node = sim.node();
         let env = node.env();
         let run = node.run(async {
-            let shared = Shared::new(Bounds { rewritten_bytes_max, ..Bounds::default() });
+            let shared = start(&env, Bounds { rewritten_bytes_max, ..Bounds::default() }).await;
             let log = open(&env, 0, eagerly_compacted(), &shared).await;
             // A delete horizon makes each tombstone longer.
             (0..4).for_each(|at| append(&log, Timestamp(1), 25 * at..25 * (at + 1)));
@@ -475,7 +475,7 @@ fn markers_that_end_nothing_leave_room_for_transactions_and_coordinators() {
     let env = node.env();
     node.run(async {
         let config = LogConfig { reserve_percent: 100, ..LogConfig::default() };
-        let log = open(&env, 0, config, &Shared::new(Bounds::default())).await;
+        let log = open(&env, 0, config, &start(&env, Bounds::default()).await).await;
         env.sleep_until(env.now().after(Duration::from_secs(1))).await;
         let space = node.disk().space();
         let file = env.open(Path::new("/filler"), Open::Create).expect("it is new");
@@ -502,7 +502,7 @@ fn a_follower_has_room_for_the_decisions_of_its_leader() {
     node.disk().set_capacity(Some(8 << 20));
     let env = node.env();
     node.run(async {
-        let (shared, mut logs) = (Shared::new(Bounds::default()), Vec::new());
+        let (shared, mut logs) = (start(&env, Bounds::default()).await, Vec::new());
         for (index, holds_decisions) in [(0, false), (1, true)] {
             let config = LogConfig { reserve_percent: 50, holds_decisions, ..LogConfig::default() };
             logs.push(open(&env, index, config, &shared).await);
@@ -530,7 +530,7 @@ fn a_log_that_never_had_a_record_takes_no_more_of_its_disk() {
     let node = sim.node();
     let env = node.env();
     node.run(async {
-        let log = open(&env, 0, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        let log = open(&env, 0, LogConfig::default(), &start(&env, Bounds::default()).await).await;
         let before = (node.disk().used(), node.disk().files());
         for flush_messages in [2, 1] {
             log.configure(LogConfig { flush_messages, ..eagerly_compacted() }.into());

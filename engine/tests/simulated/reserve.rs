@@ -10,9 +10,9 @@ use engine::config::LogConfig;
 use engine::env::sim::{Sim, SimEnv, seeds};
 use engine::env::{Env, File, Open};
 use engine::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
-use engine::log::{Bounds, Cleaner, Disk, Log, Shared};
+use engine::log::{Cleaner, Log, Shared};
 
-use super::descriptors::open;
+use super::descriptors::{open, start_with};
 
 /// Each log takes a block or an inode at many steps, and the reserve has 16 of them.
 const LOGS: usize = 80;
@@ -23,6 +23,18 @@ fn append(log: &Log<SimEnv>, bytes: usize) {
     let record = NewRecord { key: Some(b"k"), value: Some(&vec![0; bytes]), ..Default::default() };
     builder.push(&record).expect("it has room");
     let _ = log.append(&check_trusted(&builder.build().unwrap()).unwrap(), LeaderEpoch(0));
+}
+
+async fn two_shards(env: &SimEnv) -> [Shared<SimEnv>; 2] {
+    let volume = Arc::default();
+    let start = async |index| {
+        let of_shard = |it: &mut engine::StoreOptions| {
+            (it.shard, it.volume) = ((index, 2), Arc::clone(&volume));
+            (it.journal.part_bytes, it.journal_bytes) = (8_192, 0);
+        };
+        start_with(env, of_shard).await
+    };
+    [start(0).await, start(1).await]
 }
 
 async fn act(log: &Log<SimEnv>, action: u64) {
@@ -54,9 +66,7 @@ fn ordinary_logs_leave_half_of_the_reserve() {
         } else {
             disk.set_capacity(Some(BLOCKS << 12))
         }
-        let (volume, topic) = (Arc::default(), TopicId::random(1, 2));
-        let shards =
-            [(); 2].map(|()| Shared::on(Disk::sharing(Arc::clone(&volume)), Bounds::default()));
+        let topic = TopicId::random(1, 2);
         let config = LogConfig {
             reserve_percent: 100,
             segment_bytes: 6_000,
@@ -64,7 +74,7 @@ fn ordinary_logs_leave_half_of_the_reserve() {
             ..LogConfig::default()
         };
         let run = async {
-            env.create_dir(Path::new("/data")).await.unwrap();
+            let shards = two_shards(&env).await;
             for number in 0..random.between(BLOCKS / 4, BLOCKS * 15 / 16) {
                 let file = env.open(&Path::new("/data").join(number.to_string()), Open::Create);
                 file.unwrap().allocate(0, 4_096).await.unwrap();
@@ -96,12 +106,11 @@ fn a_shard_writes_few_blocks_on_an_old_look_and_none_after_another_has_found_the
     for (is_found, most) in [(false, 16), (true, 0)] {
         let sim = Sim::new(1);
         let node = sim.node();
-        let (env, disk, volume) = (node.env(), node.disk(), Arc::default());
+        let (env, disk) = (node.env(), node.disk());
         disk.set_capacity(Some(5 << 20));
-        let [one, other] =
-            [(); 2].map(|()| Shared::on(Disk::sharing(Arc::clone(&volume)), Bounds::default()));
         let config = LogConfig { reserve_percent: 100, ..LogConfig::default() };
         let run = async {
+            let [one, other] = two_shards(&env).await;
             let (beside, mut logs) = (open(&env, 0, config, &other).await, Vec::new());
             for index in 1..=LOGS as i32 {
                 logs.push(open(&env, index, config, &one).await);

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use engine::config::LogConfig;
 use engine::env::sim::{End, Fault, Node, OpKind, Sim, SimEnv, seeds};
-use engine::env::{Env, File, Open};
+use engine::env::{Env, Open};
 use engine::ids::{Offset, ProducerId};
-use engine::journal::{self, Journal, Limits};
 use engine::log::{Bounds, Cleaner, Limit, Log, Shared};
 use engine::time::Timestamp;
 use futures_lite::future::zip;
 
-use super::descriptors::open;
+use super::descriptors::{open, start, start_with};
 use super::races::{abort, append, begin, eagerly_compacted, work};
 
 async fn sleep(env: &SimEnv, millis: u64) {
@@ -309,7 +308,7 @@ fn a_new_batch_is_not_taken_for_the_old_one_that_was_to_have_its_offset() {
 /// The journal must not replay a truncated batch over its successor. While it goes on to its next part, only the
 /// frame that waits may name the log, or only the frames that this one replaces.
 fn truncate_while_the_journal_turns_over(seed: u64, is_replaced: bool) {
-    let (sim, data) = (Sim::new(seed), Path::new("/"));
+    let (sim, _data) = (Sim::new(seed), Path::new("/"));
     let node = sim.node();
     let env = node.env();
     let sleep =
@@ -322,9 +321,8 @@ fn truncate_while_the_journal_turns_over(seed: u64, is_replaced: bool) {
     };
     node.run(async {
         // Each part takes one frame, and a batch of 1,000 records bypasses the journal.
-        let (shared, limits) =
-            (Shared::new(Bounds::default()), Limits { part_bytes: 4_096, ..Limits::default() });
-        shared.set_journal(Journal::open(&env, data, 0, &shared.disk, limits).await.unwrap());
+        let shared =
+            start_with(&env, |it| (it.journal.part_bytes, it.journal_bytes) = (4_096, 0)).await;
         let busy = open(&env, 0, LogConfig::default(), &shared).await;
         let log = open(&env, 1, LogConfig::default(), &shared).await;
         // No part is free again before this flush has ended.
@@ -350,8 +348,7 @@ fn truncate_while_the_journal_turns_over(seed: u64, is_replaced: bool) {
     node.end(End::Kill);
     let env = node.env();
     node.run(async {
-        journal::recover(&env, data, None).await.expect("it works");
-        let log = open(&env, 1, LogConfig::default(), &Shared::new(Bounds::default())).await;
+        let log = open(&env, 1, LogConfig::default(), &start(&env, Bounds::default()).await).await;
         assert_eq!(log.end(), Offset::new(1_000), "synced records are lost");
     })
     .expect("it runs");

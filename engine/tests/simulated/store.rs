@@ -8,8 +8,7 @@ use engine::config::LogConfig;
 use engine::env::sim::{End, Fault, Node, OpKind, Sim, SimEnv};
 use engine::env::{Env, File, Open};
 use engine::ids::Offset;
-use engine::journal::Journal;
-use engine::log::{Limit, Log, OpenError, Shared};
+use engine::log::{Limit, Log, OpenError};
 use engine::mutants;
 use engine::store::StoreLog;
 use engine::store::StoreMutant;
@@ -77,9 +76,7 @@ fn no_order_of_calls_loses_synced_records() {
         });
         node.end(end);
         let env = node.env();
-        let disk = Shared::<SimEnv>::new(Default::default()).disk;
-        let unreplayed = Journal::open(&env, "/data".as_ref(), 0, &disk, options().journal);
-        node.run(unreplayed).unwrap().unwrap();
+        node.run(Store::open_with(&env, "/data", options())).unwrap().unwrap();
         node.end(end);
         live(&node, options(), async |_, store| {
             let log = store.log("t").await.unwrap();

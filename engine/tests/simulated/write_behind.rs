@@ -8,8 +8,8 @@ use engine::config::LogConfig;
 use engine::env::sim::{End, Fault, OpKind, Sim, SimEnv};
 use engine::env::{Env, Slice};
 use engine::ids::{LeaderEpoch, Offset};
-use engine::journal::{self, Journal, Limits};
-use engine::log::{AppendError, Bounds, Limit, Log, Shared, WriteBehind};
+use engine::journal::Limits;
+use engine::log::{AppendError, Limit, Log, Shared, WriteBehind};
 use futures_lite::future::poll_once;
 
 use crate::descriptors::open;
@@ -17,14 +17,13 @@ use crate::descriptors::open;
 const WAITING_BYTES_MAX: usize = 4 << 20;
 
 pub async fn start(env: &SimEnv) -> Shared<SimEnv> {
-    let shared = Shared::new(Bounds::default()).with_write_behind(WriteBehind::default());
     let limits =
         Limits { part_bytes: 1 << 20, waiting_bytes_max: WAITING_BYTES_MAX, ..Limits::default() };
-    journal::recover(env, Path::new("/data"), None).await.unwrap();
-    shared.set_journal(
-        Journal::open(env, Path::new("/data"), 0, &shared.disk, limits).await.unwrap(),
-    );
-    shared
+    let small = |it: &mut engine::StoreOptions| {
+        (it.journal, it.journal_bytes, it.cache_bytes) = (limits, 0, WAITING_BYTES_MAX);
+        it.write_behind = WriteBehind::default();
+    };
+    crate::descriptors::start_with(env, small).await
 }
 
 fn with_log(work: impl AsyncFnOnce(&SimEnv, &Log<SimEnv>)) {

@@ -863,9 +863,14 @@ fn a_log_that_is_opened_again_knows_what_was_committed() {
         let (log, committed) = (partition.log(), partition.high_watermark());
         assert!(committed > log.start());
         partition.close().await.expect("a healthy device");
-        let (env, shared) = (world.machine(leader).env(), Shared::new(Bounds::default()));
-        let (log, _) =
-            Log::open(&env, log.dir(), ids[0], log.config(), &shared).await.expect("it opens");
+        let env = world.machine(leader).env();
+        let mut options = engine::StoreOptions::default();
+        options.shard = (99, 100);
+        let data = log.dir().ancestors().nth(2).expect("a log is in its topic's directory");
+        let store = engine::Store::open_with(&env, data, options).await.expect("it opens");
+        let (log, _) = Log::open(&env, log.dir(), ids[0], log.config(), store.shared())
+            .await
+            .expect("it opens");
         let again = Partition::open(&env, log, leader, Default::default(), &Default::default());
         assert_eq!(again.high_watermark(), committed);
     });

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use engine::Store;
 use engine::batch::{BatchBuilder, Codec, NewRecord, check_trusted};
 use engine::config::LogConfig;
 use engine::env::Env;
@@ -91,8 +92,8 @@ async fn compact(env: &RealEnv, dir: &Path, codec: Codec) -> Result<Done, PerfEr
         flush_messages: u64::MAX,
         ..LogConfig::default()
     };
-    let shared = Shared::new(Bounds::default());
-    let opened = Log::open(env, dir, identity, Rc::new(config), &shared).await;
+    let store = Store::open(env, dir).await.map_err(|error| failed(error.to_string()))?;
+    let opened = Log::open(env, &dir.join("log"), identity, Rc::new(config), store.shared()).await;
     let (log, _) = opened.map_err(|error| failed(error.to_string()))?;
     let raw = fill(&log, codec).await.map_err(failed)?;
     let bytes = log.size();
@@ -106,6 +107,7 @@ async fn compact(env: &RealEnv, dir: &Path, codec: Codec) -> Result<Done, PerfEr
     }
     let (took, cpu) = (begun.elapsed(), machine::this_cpu().saturating_sub(cpu));
     log.close().await.map_err(|error| failed(error.to_string()))?;
+    store.close().await.map_err(|error| failed(error.to_string()))?;
     if compacted.replaced == 0 {
         return Err(failed("nothing was compacted".into()));
     }

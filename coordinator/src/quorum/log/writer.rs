@@ -122,7 +122,7 @@ impl<E: Env> Writer<E> {
         }
         grow(segment, from + bytes.len() as u64).await?;
         match armed(self.mutant) {
-            Some(Mutant::AcknowledgeEarly) => segment.file.put(&bytes, from)?,
+            Some(Mutant::AcknowledgeEarly) => segment.file.write_at(bytes, from).await?,
             _ => drop(segment.file.write_synced(bytes, from).await?),
         }
         segment.placed.extend(placed);

@@ -4,7 +4,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
-use std::io::{self, IoSlice};
+use std::io;
 use std::ops::{Deref, Range};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -298,21 +298,6 @@ impl env::File for RealFile {
         device.run(move || Arc::into_inner(file).map(Descriptor::close)).await;
     }
 
-    fn put_gathered(&self, mut parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()> {
-        let mut end = pos;
-        IoSlice::advance_slices(&mut parts, 0);
-        while !parts.is_empty() {
-            let written = syscalls::write(&self.file, parts, 0, end, 0).map_err(counted)?;
-            if written == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
-            }
-            IoSlice::advance_slices(&mut parts, written);
-            end += written as u64;
-        }
-        self.on_written(pos..end);
-        Ok(())
-    }
-
     async fn write_some(&self, parts: Vec<Slice>, pos: u64) -> io::Result<(usize, Vec<Slice>)> {
         let permit = self.device.writes.take().await;
         let _counted = self.is_direct.get().then(|| self.device.writing.clone());
@@ -476,17 +461,9 @@ impl env::File for RealFile {
         self.flush(None).await
     }
 
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len())
-    }
-
     async fn size(&self) -> io::Result<u64> {
         let file = self.file.clone();
         self.device.run(move || Ok(file.metadata()?.len())).await
-    }
-
-    fn truncate(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
     }
 
     async fn resize(&self, len: u64) -> io::Result<()> {
@@ -502,7 +479,10 @@ fn responses_keep_only_so_many_closed_files_open() {
     let path = dir.path().join("file");
     std::fs::write(&path, [1]).expect("it is written");
     let body = async |env: RealEnv| {
-        let open = || env.open(&path, Open::Read).expect("it opens");
+        let open = || {
+            let file = std::fs::File::open(&path).expect("it opens");
+            RealFile::new(&env, env.device_of(&path), file, Open::Read)
+        };
         let some = || {
             Vec::from_iter(
                 (0..2 * PINNED_MAX).filter_map(|_| open().cached(0..1, &Gone::default())),

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
-use std::io::{self, IoSlice};
+use std::io;
 use std::ops::{Deref, Range};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -50,6 +50,20 @@ impl SimFile {
     }
 }
 
+/// Changes that take no time, with which tests prepare their files.
+impl SimFile {
+    /// Writes `bytes` at `pos` into the page cache.
+    pub fn put(&self, bytes: &[u8], pos: u64) -> io::Result<()> {
+        let put = Op::Put { file: self.id, bytes: bytes.to_vec(), pos, unit: 1 };
+        nothing(self.at_once(self.change(put)?))
+    }
+
+    /// Cuts or extends the file to exactly `len` bytes.
+    pub fn truncate(&self, len: u64) -> io::Result<()> {
+        nothing(self.at_once(self.change(Op::Truncate { file: self.id, len })?))
+    }
+}
+
 impl Drop for SimFile {
     fn drop(&mut self) {
         self.node.close(self.life, self.id);
@@ -57,11 +71,6 @@ impl Drop for SimFile {
 }
 
 impl File for SimFile {
-    fn put_gathered(&self, parts: &mut [IoSlice<'_>], pos: u64) -> io::Result<()> {
-        let bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
-        nothing(self.at_once(self.change(Op::Put { file: self.id, bytes, pos, unit: 1 })?))
-    }
-
     /// Completes late, out of order with other operations, and sometimes short. Like Linux, it never
     /// stops inside a sector.
     async fn write_some(&self, parts: Vec<Slice>, pos: u64) -> io::Result<(usize, Vec<Slice>)> {
@@ -157,14 +166,6 @@ impl File for SimFile {
 
     fn space(&self) -> io::Result<Space> {
         Ok(self.node.disk().space())
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        self.at_once(Op::Len { file: self.id }).map(length)
-    }
-
-    fn truncate(&self, len: u64) -> io::Result<()> {
-        nothing(self.at_once(self.change(Op::Truncate { file: self.id, len })?))
     }
 }
 

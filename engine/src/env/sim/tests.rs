@@ -323,7 +323,7 @@ fn a_full_device_refuses_and_takes_again_what_was_freed() {
             let other = env.open(path("/data/b"), Open::Create).unwrap();
             let refused = other.allocate(0, 8 * 4096).await.unwrap_err();
             assert_eq!(refused.kind(), io::ErrorKind::StorageFull);
-            assert!(other.len().unwrap() <= 4 * 4096, "at most what fitted");
+            assert!(other.size().await.unwrap() <= 4 * 4096, "at most what fitted");
             file.write_synced(vec![1; 12 * 4096], 0).await.unwrap();
             let refused = file.write_synced(vec![1; 8 * 4096], 12 * 4096);
             assert_eq!(refused.await.unwrap_err().kind(), io::ErrorKind::StorageFull);
@@ -399,7 +399,7 @@ fn an_ended_life_asks_in_vain_and_the_next_one_works() {
         };
         futures_lite::future::or(write, late).await.unwrap();
         drop(old_file);
-        new.open(path(A), Open::Write).unwrap().len().unwrap()
+        new.open(path(A), Open::Write).unwrap().size().await.unwrap()
     });
     assert_eq!(ran, Some(0));
 }

@@ -34,8 +34,7 @@ impl<E: Env> Inner<E> {
         let mut bytes = self.blocks_for(segment, fault, end, replicas, copied).await?;
         // The writer repeats the file's last block with each write.
         let is_last = (from + bytes.len() as u64).next_multiple_of(BLOCK) >= end;
-        let is_unused =
-            || segment.finished.get() || !self.write_path.is_blocking && segment.output().is_none();
+        let is_unused = || segment.finished.get() || segment.output().is_none();
         if is_last {
             self.await_segment(segment, is_unused).await?;
         }

@@ -115,7 +115,7 @@ pub async fn a_turn_lets_timers_tasks_and_the_disk_through<E: Env>(env: E, dir: 
         }
     };
     let writes = async {
-        let file = env.open(&dir.join("a"), Open::Create).unwrap();
+        let file = env.open_file(&dir.join("a"), Open::Create).await.unwrap();
         for pos in 0..10 {
             file.write_synced(vec![pos as u8; 4_096], pos * 4_096).await.unwrap();
             assert_eq!(*file.read_at(pos * 4_096, 1).await.unwrap(), [pos as u8]);

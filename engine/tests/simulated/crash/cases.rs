@@ -4,11 +4,11 @@ use std::path::Path;
 
 use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, batches, check_trusted};
 use engine::config::LogConfig;
-use engine::env::sim::{Cut, End, Side, Sim};
+use engine::env::sim::{Cut, End, Node, Side, Sim, SimEnv};
 use engine::env::{Env, File, Open};
 use engine::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use engine::log::recovery::cases::Case;
-use engine::log::{Bounds, OpenError, Prefix, Shared};
+use engine::log::{Bounds, Log, OpenError, Prefix, Recovered};
 
 use super::promise::{DIR, open};
 
@@ -40,6 +40,13 @@ fn spoil(segment: &mut Vec<u8>, start: usize, case: Case) {
     }
 }
 
+/// Opens the log in a new store.
+fn reopen(node: &Node, config: &LogConfig) -> Result<(Log<SimEnv>, Recovered), OpenError> {
+    let env = node.env();
+    let shared = crate::descriptors::start(&env, Bounds::default());
+    node.run(async { open(&env, config, &shared.await).await }).unwrap()
+}
+
 #[test]
 fn each_case_of_recovery_is_reached() {
     let (batches, config) = (two_batches(), LogConfig::default());
@@ -47,15 +54,15 @@ fn each_case_of_recovery_is_reached() {
     for case in Case::all() {
         let sim = Sim::new(0);
         let node = sim.node();
-        let open =
-            || node.run(open(&node.env(), &config, &Shared::new(Bounds::default()))).unwrap();
+        let open = || reopen(&node, &config);
         let (log, _) = open().unwrap();
         for batch in &batches {
             log.append(&check_trusted(batch).unwrap(), LeaderEpoch(0)).unwrap();
         }
         node.end(End::Kill);
 
-        let mut segment = node.disk().bytes(&path).unwrap();
+        let mut segment = batches.concat();
+        segment[start + 7] = 1;
         spoil(&mut segment, start, case);
         let file = node.env().open(&path, Open::Write).unwrap();
         file.truncate(0).unwrap();
@@ -85,8 +92,7 @@ fn a_forged_checksum_does_not_turn_a_torn_tail_into_damage() {
     for (len, is_torn) in [(4_096, true), (4_095, false)] {
         let sim = Sim::new(0);
         let node = sim.node();
-        let open =
-            || node.run(open(&node.env(), &config, &Shared::new(Bounds::default()))).unwrap();
+        let open = || reopen(&node, &config);
         open().unwrap();
         node.end(End::Kill);
         let [mut segment, _] = two_batches();
@@ -108,8 +114,7 @@ fn a_restart_from_a_prefix_keeps_its_producers_through_any_crash() {
     let crash = |step: u64, end: End| {
         let sim = Sim::new(step);
         let node = sim.node();
-        let open =
-            || node.run(open(&node.env(), &config, &Shared::new(Bounds::default()))).unwrap();
+        let open = || reopen(&node, &config);
         let (log, _) = open().unwrap();
         let mut prefix = Prefix::new(config.producer_limits(), Offset::ZERO, None);
         prefix.push(&batches(&bytes).next().unwrap().unwrap(), node.env().wall());

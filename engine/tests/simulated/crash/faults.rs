@@ -308,7 +308,7 @@ fn fill_in(seed: u64, world: World) -> Kept {
     lived.expect("nobody ends the node")?;
     // A fault that has not struck yet belongs to this life (seed 1,218). The capacity stays.
     disk.heal();
-    if world.write_behind.is_some() && disk.space().usable_bytes < 16 << 10 {
+    if disk.space().usable_bytes < 16 << 10 {
         // A batch that waits for room may be in the journal, whose replay needs that room.
         disk.set_capacity(None);
     }

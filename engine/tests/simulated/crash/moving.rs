@@ -4,24 +4,30 @@
 use std::path::Path;
 use std::rc::Rc;
 
+use engine::Store;
 use engine::batch::{BatchBuilder, NewRecord, check_trusted};
 use engine::config::LogConfig;
 use engine::env::Env;
 use engine::env::sim::{Cut, End, Side, Sim, SimEnv};
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::log::moving::{has_mark, remove_mark, unfinished};
-use engine::log::{Bounds, Limit, Log, Shared};
+use engine::log::{Limit, Log};
 
 const OLD: &str = "/a/0";
 const NEW: &str = "/b/0";
 /// Disk operations of a whole move, and some more.
 const STEPS: u64 = 120;
 
-async fn open(env: &SimEnv, dir: &str) -> Log<SimEnv> {
+/// The stores of the old and the new place.
+async fn start(env: &SimEnv) -> [Store<SimEnv>; 2] {
+    [Store::open(env, "/a").await.expect("a store"), Store::open(env, "/b").await.expect("a store")]
+}
+
+async fn open(env: &SimEnv, stores: &[Store<SimEnv>; 2], dir: &str) -> Log<SimEnv> {
     let identity = TopicPartition { topic: TopicId::random(1, 2), partition: PartitionIndex(0) };
     let config = Rc::new(LogConfig { segment_bytes: 700, ..LogConfig::default() });
-    let shared = Shared::new(Bounds::default());
-    Log::open(env, Path::new(dir), identity, config, &shared).await.expect("a log").0
+    let shared = stores[usize::from(dir == NEW)].shared();
+    Log::open(env, Path::new(dir), identity, config, shared).await.expect("a log").0
 }
 
 /// Appends so many batches, syncs them, and says where the log ends.
@@ -67,9 +73,11 @@ fn a_log_that_moves_is_always_whole_in_one_place() {
         let node = sim.node();
         let env = node.env();
         let synced = std::cell::Cell::new(Offset::ZERO);
+        let stores = node.run(start(&env)).expect("nothing fails yet");
         node.run(async {
-            let log = open(&env, OLD).await;
+            let log = open(&env, &stores, OLD).await;
             synced.set(write(&log, 9).await);
+            log.close().await.expect("the disk works");
         })
         .expect("nothing fails yet");
         node.disk().cut_at(Cut {
@@ -78,14 +86,14 @@ fn a_log_that_moves_is_always_whole_in_one_place() {
             end: End::PowerCut,
         });
         let ended = node.run(async {
-            let (log, to) = (open(&env, OLD).await, Path::new(NEW));
+            let (log, to) = (open(&env, &stores, OLD).await, Path::new(NEW));
             let mut copy = log.begin_moving(to, Rc::default()).await?;
             assert!(copy.catch_up().await? > 2_000);
             synced.set(write(&log, 4).await);
             assert!((1..2_000).contains(&copy.catch_up().await?));
             synced.set(write(&log, 1).await);
             log.close().await?;
-            copy.finish(to, &Shared::new(Bounds::default())).await?;
+            copy.finish(to, stores[1].shared()).await?;
             // As `net` discards a copy: by another name first.
             let gone = Path::new("/a/gone");
             env.rename(Path::new(OLD), gone).await?;
@@ -105,7 +113,7 @@ fn a_log_that_moves_is_always_whole_in_one_place() {
             } else {
                 stayed += 1
             }
-            let log = open(&env, if counts { NEW } else { OLD }).await;
+            let log = open(&env, &start(&env).await, if counts { NEW } else { OLD }).await;
             check(&log, synced.get()).await;
             remove(&env, &unfinished(new)).await;
         })

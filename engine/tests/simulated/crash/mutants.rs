@@ -64,14 +64,17 @@ fn scenario(mutant: Mutant) -> Scenario {
             };
             crash_each(seed, &make).map(drop)
         },
-        Mutant::CutUnsynced | Mutant::KeepCutEpochs | Mutant::ForgetCut => {
+        Mutant::ForgetCut => |seed, mutant| {
+            let make = |seed| World { closes_journal: true, ..World::truncating(seed, mutant) };
+            crash_each(seed, &make).map(drop)
+        },
+        Mutant::CutUnsynced | Mutant::KeepCutEpochs => {
             |seed, mutant| crash_each(seed, &|seed| World::truncating(seed, mutant)).map(drop)
         }
         Mutant::SplitUnannounced => {
             |seed, mutant| crash_each(seed, &|seed| World::splitting(seed, mutant)).map(drop)
         }
         Mutant::IgnoreFailedSync => faults::fail,
-        Mutant::KeepRefused => faults::fill,
         Mutant::BlameDevice => faults::starve,
         Mutant::CutDamage | Mutant::TrustIndex => faults::rot,
     }

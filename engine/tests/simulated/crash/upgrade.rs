@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use engine::env::sim::{End, Random, Stream};
-use engine::env::{Env, File, Open};
+use engine::env::{File, Open};
 
 use super::each_seed;
 use super::promise::{DIR, Kept};

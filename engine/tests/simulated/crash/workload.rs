@@ -12,7 +12,7 @@ use engine::config::LogConfig;
 use engine::env::sim::{Node, Random, Sim, SimEnv};
 use engine::env::{Env, Queue};
 use engine::ids::{LeaderEpoch, Offset};
-use engine::journal::{self, Journal};
+use engine::journal::{self};
 use engine::log::recovery::cases::Case;
 use engine::log::{
     AppendError, Bounds, Limit, Log, Mutant, OpenError, Recovered, Shared, WriteBehind,
@@ -35,11 +35,10 @@ pub struct World {
     pub node: Node,
     pub config: LogConfig,
     pub bounds: Bounds,
-    /// `None`: each log flushes its own segments.
-    pub journal: Option<journal::Limits>,
-    pub write_behind: Option<WriteBehind>,
-    /// If present, a [`Store`] runs the journal and the writes. Its other options are the fields above.
-    pub store: Option<StoreOptions>,
+    /// The options of its store, except for the bounds.
+    pub store: StoreOptions,
+    /// Its journal is closed at once, so a recovery has no reason to flush the volume.
+    pub closes_journal: bool,
     /// Steps of the first life: as many as make some tens of write boundaries.
     pub steps: u64,
     /// Bytes of the map of keys.
@@ -88,25 +87,23 @@ impl World {
             mutant,
             ..Bounds::default()
         };
-        let journal = random.chance(3, 4).then(|| journal::Limits {
+        let mut store = StoreOptions::default();
+        store.journal = journal::Limits {
             part_bytes: random.between(1, 6) * 4_096,
             batch_bytes_max: random.between(500, 20_000) as usize,
             waiting_bytes_max: 1 << 20,
             linger: Duration::from_micros(random.below(3) * 500),
             mutant,
-        });
-        let write_behind = random.chance(4, 5).then(|| WriteBehind {
+        };
+        store.write_behind = WriteBehind {
             bulk_bytes: random.between(1_000, 12_000),
             gathered_bytes: random.between(1, 20_000),
             delay: Duration::from_micros([300, 3_000, 200_000][random.below(3) as usize]),
-        });
-        let store = {
-            let (random, mut options) = (sim.workload(8_000), StoreOptions::default());
-            options.io_mode = if random.chance(5, 6) { IoMode::Direct } else { IoMode::Buffered };
-            options.cache_bytes = [0, 40_000, 1 << 20][random.below(3) as usize];
-            options.journal_bytes = random.below(300_000);
-            random.chance(3, 4).then_some(options)
         };
+        store.io_mode = if random.chance(2, 3) { IoMode::Direct } else { IoMode::Buffered };
+        store.cache_bytes = [0, 40_000, 1 << 20][random.below(3) as usize];
+        store.journal_bytes = random.below(300_000);
+        let closes_journal = random.chance(1, 8);
         // Made when a node is set up, not by its logs.
         let env = node.env();
         let made = node.run(async {
@@ -119,9 +116,8 @@ impl World {
             node,
             config,
             bounds,
-            journal,
-            write_behind,
             store,
+            closes_journal,
             steps: 16,
             dedupe_bytes: 0,
             follows: random.chance(1, 2),
@@ -134,13 +130,10 @@ impl World {
     /// A store with direct segments, whose writes are deferred for long. Most batches wait as with acks=1.
     pub fn deferring(seed: u64, mutant: Option<Mutant>) -> World {
         let mut world = World::new(seed, mutant);
-        let part_bytes = world.journal.map_or(8_192, |limits| limits.part_bytes);
-        world.journal = Some(journal::Limits { part_bytes, mutant, ..Default::default() });
-        world.write_behind = Some(WriteBehind {
-            bulk_bytes: world.write_behind.map_or(50_000, |it| it.bulk_bytes),
-            ..WriteBehind::default()
-        });
-        world.store.get_or_insert_default().io_mode = IoMode::Direct;
+        let StoreOptions { journal, write_behind, io_mode, .. } = &mut world.store;
+        *journal = journal::Limits { part_bytes: journal.part_bytes, mutant, ..Default::default() };
+        *write_behind = WriteBehind { bulk_bytes: write_behind.bulk_bytes, ..Default::default() };
+        *io_mode = IoMode::Direct;
         world.config.segment_bytes *= 3;
         world.config.flush_messages = [1, 1_000][seed as usize % 2];
         world
@@ -182,26 +175,19 @@ impl World {
 
     /// The shared state for the logs of a new process, after its start-up work.
     pub async fn shared(&self, env: &SimEnv) -> Result<Shared<SimEnv>, OpenError> {
-        let (data, shared) = (Path::new("/data"), Shared::new(self.bounds));
-        if let (Some(mut options), Some(journal), Some(write_behind)) =
-            (self.store.clone(), self.journal, self.write_behind)
-        {
-            (options.journal, options.write_behind) = (journal, write_behind);
-            // The promises of an earlier life went with its process.
-            (options.bounds, options.volume) = (self.bounds, Default::default());
-            return match Store::open_with(env, data, options).await {
-                Ok(store) => Ok(store.shared().clone()),
-                Err(StoreError::Io { source, .. }) => Err(source.into()),
-                Err(error) => Err(std::io::Error::other(error).into()),
-            };
+        let mut options = self.store.clone();
+        // The promises of an earlier life went with its process.
+        (options.bounds, options.volume) = (self.bounds, Default::default());
+        match Store::open_with(env, "/data", options).await {
+            Ok(store) => {
+                if self.closes_journal {
+                    store.shared().journal().expect("it has started").close().await?;
+                }
+                Ok(store.shared().clone())
+            }
+            Err(StoreError::Io { source, .. }) => Err(source.into()),
+            Err(error) => Err(std::io::Error::other(error).into()),
         }
-        let shared = self.write_behind.into_iter().fold(shared, Shared::with_write_behind);
-        if let Some(limits) = self.journal {
-            journal::recover(env, data, limits.mutant).await?;
-            let opened = Journal::open(env, data, 0, &shared.disk, limits).await;
-            shared.set_journal(opened?);
-        }
-        Ok(shared)
     }
 
     /// Opens the log in a new process.

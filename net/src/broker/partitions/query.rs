@@ -370,7 +370,7 @@ mod tests {
     use engine::config::LogConfig;
     use engine::env::sim::{End, Sim, SimEnv};
     use engine::ids::{BrokerId, PartitionIndex, TopicId};
-    use engine::log::{Bounds, Log, Shared};
+    use engine::log::Log;
     use replication::Acks;
     use replication::role::{Assignment, Change, PartitionEpoch};
 
@@ -403,9 +403,9 @@ mod tests {
     /// The partition in a life of this machine, led in `epoch`.
     async fn lead(env: &SimEnv, epoch: i32, isr: &[BrokerId]) -> Partition<SimEnv> {
         let id = TopicPartition { topic: TopicId::random(1, 2), partition: PartitionIndex(0) };
-        let shared = Shared::new(Bounds::default());
+        let store = engine::Store::open(env, "/").await.unwrap();
         let config = Rc::new(LogConfig::default());
-        let opened = Log::open(env, Path::new("/t/0"), id, config, &shared).await;
+        let opened = Log::open(env, Path::new("/t/0"), id, config, store.shared()).await;
         Partition::lead(env, opened.unwrap().0, ME, LeaderEpoch(epoch), isr)
     }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use coordinator::cluster::Topic;
+use engine::Store;
 use engine::batch::Header;
 use engine::ids::{Offset, PartitionIndex, TopicPartition};
 use engine::log::{Limit, Log, Shared};
@@ -24,9 +25,10 @@ pub async fn read(
     let id = TopicPartition { topic: topic.id, partition: index };
     let dir = partition_dir(Path::new(&machine.data()), id);
     let config = Rc::new(effective(topic, &options.log, &options.limits));
-    let shared = Shared::new(options.bounds);
     let wrong = |error: String| format!("{}-{index} on {}: {error}", topic.name, machine.name());
-    let opened = Log::open(&env, &dir, id, config, &shared).await;
+    let store =
+        Store::open(&env, machine.data()).await.map_err(|error| wrong(error.to_string()))?;
+    let opened = Log::open(&env, &dir, id, config, store.shared()).await;
     let (log, _) = opened.map_err(|error| wrong(error.to_string()))?;
     let (mut bytes, mut at) = (Vec::new(), log.start());
     while at < log.end() {
@@ -35,6 +37,7 @@ pub async fn read(
         chunk.slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
         at = chunk.next;
     }
+    store.close().await.map_err(|error| wrong(error.to_string()))?;
     Ok(bytes)
 }
 

@@ -622,13 +622,6 @@ impl World {
     async fn compare_replicas(&self) -> Kept {
         let image = self.registry.image();
         self.machines.iter().for_each(|machine| machine.end(End::Kill));
-        // As a start does: the newest durable batches may be only in the journal.
-        for machine in self.machines.iter().filter(|machine| machine.role.serves()) {
-            let data = std::path::PathBuf::from(machine.data());
-            if let Err(error) = engine::journal::recover(&machine.node.env(), &data, None).await {
-                return broken(Invariant::LogMatching, format!("{}: {error}", machine.name()));
-            }
-        }
         for topic in image.topics() {
             for (index, partition) in topic.partitions() {
                 let mut first: Option<(String, Vec<u8>)> = None;

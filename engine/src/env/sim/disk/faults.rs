@@ -14,19 +14,19 @@ pub enum OpKind {
     Read,
     /// [`crate::env::File::write_synced`].
     Write,
-    /// [`crate::env::File::put`].
+    /// [`crate::env::File::write_some`].
     Put,
     /// [`crate::env::File::sync`].
     Sync,
-    /// [`crate::env::File::len`].
+    /// [`crate::env::File::size`].
     Len,
-    /// [`crate::env::File::truncate`].
+    /// [`crate::env::File::resize`].
     Truncate,
     /// [`crate::env::File::allocate`].
     Allocate,
-    /// [`crate::env::Env::open`] of a file that exists.
+    /// [`crate::env::Env::open_file`] of a file that exists.
     Open,
-    /// [`crate::env::Env::open`] with [`crate::env::Open::Create`].
+    /// [`crate::env::Env::open_file`] with [`crate::env::Open::Create`].
     Create,
     /// One missing directory of [`crate::env::Env::create_dir`].
     CreateDir,
