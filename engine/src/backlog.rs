@@ -51,6 +51,11 @@ impl Backlog {
         self.pending.get() + self.dirty.get().saturating_sub(self.allowance.get())
     }
 
+    /// The bytes of frames and bulk.
+    pub fn pending_bytes(&self) -> usize {
+        self.pending.get()
+    }
+
     pub fn add(&self, bytes: usize) {
         self.pending.update(|before| before + bytes);
     }

@@ -1,12 +1,12 @@
 //! The memory that holds the newest batches of a store's logs. A batch is copied into it once. The device
 //! writes it from there, and sockets send it from there.
 //!
-//! The cache fills one *slab* after the other with the [runs](crate::segment::tail) of all logs, and then reuses the
-//! oldest slab whose batches are written. A slab that a response still refers to is *pinned*: it is reused when that
-//! has been sent.
+//! The cache fills one *slab* after the other with the [runs](crate::segment::tail) of all logs. It keeps a slab while that
+//! has an unwritten batch, or one that a [reader](crate::readers) will ask for. Any other slab is evicted at once, and is
+//! the next one to be filled: the first use of a page costs more than all copies into it, and memory that was used a
+//! moment ago may still be in the processor's cache. At its capacity the cache evicts the oldest written slab.
 //!
-//! The first use of a page costs more than all copies into it, so the cache grows only on demand: to hold the last
-//! seconds, and to its capacity once readers have had to go to the files.
+//! An evicted slab that a response still refers to is *pinned*: it is reused when that has been sent.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -19,6 +19,7 @@ use crate::backlog::Backlog;
 use crate::env::memory::{Arena, HUGE_PAGE_BYTES, Pages};
 use crate::env::{BLOCK_ALIGN, Env, Queue};
 use crate::ids::Offset;
+use crate::readers::Readers;
 use crate::segment::Segment;
 use crate::segment::tail::SlabState;
 use crate::time::Instant;
@@ -28,10 +29,12 @@ use crate::usage::Usage;
 const SLAB_BYTES_MIN: usize = 16 << 10;
 /// A busy log's runs double up to this size, unless a batch is larger.
 const RUN_BYTES_MAX: usize = 256 << 10;
-/// The cache grows rather than evict a slab that was begun so recently …
-const RETAINED_MIN: Duration = Duration::from_secs(5);
-/// … or any slab for so long after a reader has missed it.
-const GROWS_AFTER_MISS: Duration = Duration::from_secs(600);
+/// The newest slabs stay up to so many bytes, for readers that have not asked before.
+const RETAINED_BYTES: usize = 8 << 20;
+/// For each new slab, the search for unwanted ones passes over so many that readers want.
+const SEARCHED_MAX: usize = 4;
+/// An evicted slab that is not filled again within this time goes back to the system.
+const FREE_FOR: Duration = Duration::from_secs(5);
 /// The cache gives its memory back after a period in which fewer bytes were written and read.
 const IDLE_PERIOD: Duration = Duration::from_secs(30);
 const IDLE_BYTES_MAX: u64 = 1 << 20;
@@ -43,16 +46,19 @@ pub(crate) struct Cache<E: Env> {
     usage: Arc<Usage>,
     /// Oldest first. The last one is being filled.
     slabs: RefCell<VecDeque<Slab<E>>>,
+    /// The serial number at which the search for unwanted slabs goes on.
+    searched: Cell<u64>,
+    /// Evicted slabs, each with the time of that. The last one is filled next.
+    free: RefCell<VecDeque<(Arena, Instant)>>,
     pinned: RefCell<Vec<Arena>>,
     pinned_bytes: Cell<usize>,
-    /// The bytes of all slabs, pinned ones included.
+    /// The bytes of all slabs, free and pinned ones included.
     size: Cell<usize>,
     serial: Cell<u64>,
     /// The next slab. Another thread has touched its pages first, which takes long.
     spare: RefCell<Option<Pages>>,
     is_preparing: Cell<bool>,
     is_shrinking: Cell<bool>,
-    grows_until: Cell<Instant>,
     /// The bytes that were written and read in this period; `None` while the cache is empty.
     traffic: Cell<Option<u64>>,
 }
@@ -60,9 +66,22 @@ pub(crate) struct Cache<E: Env> {
 struct Slab<E: Env> {
     arena: Arena,
     state: Rc<SlabState>,
-    begun: Instant,
-    /// The segments with a run in it.
-    segments: Vec<Weak<Segment<E>>>,
+    /// The segments with a run in it, each with the readers of its log.
+    segments: Vec<(Weak<Segment<E>>, Rc<RefCell<Readers>>)>,
+}
+
+impl<E: Env> Slab<E> {
+    /// Whether a reader will ask for one of its batches.
+    fn is_wanted(&mut self, now: Instant) -> bool {
+        let serial = self.state.serial;
+        let wanted = self.segments.iter().position(|(segment, readers)| {
+            let end = || segment.upgrade()?.tail.borrow().end_in(serial);
+            let wants = |end| readers.borrow().want_below(end, now);
+            wants(Offset::MAX) && end().is_some_and(wants)
+        });
+        // The next search is likely to end at the same one.
+        wanted.inspect(|at| self.segments.swap(0, *at)).is_some()
+    }
 }
 
 impl<E: Env> Cache<E> {
@@ -88,7 +107,8 @@ impl<E: Env> Cache<E> {
             spare,
             is_preparing,
             is_shrinking: Cell::new(false),
-            grows_until: Cell::new(Instant::ZERO),
+            searched: Cell::new(0),
+            free: RefCell::default(),
             traffic,
         })
     }
@@ -97,7 +117,7 @@ impl<E: Env> Cache<E> {
     /// are being written to.
     pub fn make_room(
         self: &Rc<Self>,
-        segment: &Rc<Segment<E>>,
+        (segment, readers): (&Rc<Segment<E>>, &Rc<RefCell<Readers>>),
         base: Offset,
         len: usize,
         logs: usize,
@@ -122,7 +142,7 @@ impl<E: Env> Cache<E> {
         let buffer = slab.arena.take(skip, wanted.min(slab.arena.room()));
         segment.tail.borrow_mut().begin_run(pos, base, buffer, slab.state.clone());
         if last_run.is_none_or(|(_, serial)| serial != slab.state.serial) {
-            slab.segments.push(Rc::downgrade(segment));
+            slab.segments.push((Rc::downgrade(segment), readers.clone()));
         }
         Ok(())
     }
@@ -138,17 +158,6 @@ impl<E: Env> Cache<E> {
     /// Counts bytes that a reader has got from a file.
     pub fn on_miss(&self, bytes: u64) {
         self.usage.missed_bytes.add(bytes);
-        // A cache that has evicted nothing would not have helped.
-        if self.slabs.borrow().front().is_some_and(|oldest| oldest.state.serial > 1) {
-            self.grows_until.set(self.env.now().after(GROWS_AFTER_MISS));
-        }
-    }
-
-    /// Whether it should rather grow than evict.
-    fn is_in_demand(&self) -> bool {
-        let (now, slabs) = (self.env.now(), self.slabs.borrow());
-        let oldest = slabs.iter().find(|slab| !slab.state.is_dirty());
-        now < self.grows_until.get() || oldest.is_none_or(|it| now.since(it.begun) < RETAINED_MIN)
     }
 
     fn count(self: &Rc<Self>, bytes: usize) {
@@ -165,6 +174,7 @@ impl<E: Env> Cache<E> {
             if self.traffic.replace(Some(0)) < Some(IDLE_BYTES_MAX) {
                 self.release();
             }
+            self.evict_unwanted(usize::MAX);
             if self.size.get() == 0 {
                 return self.traffic.set(None);
             }
@@ -208,8 +218,10 @@ impl<E: Env> Cache<E> {
         let usual_max = (self.capacity.get() / 16).clamp(SLAB_BYTES_MIN, HUGE_PAGE_BYTES);
         let usual = self.size.get().clamp(SLAB_BYTES_MIN, usual_max).next_multiple_of(BLOCK_ALIGN);
         let size = usual.max(needed);
+        self.evict_unwanted(SEARCHED_MAX);
         let arena = loop {
-            let grows = self.size.get() + size <= self.capacity.get() && self.is_in_demand();
+            let grows =
+                self.size.get() + size <= self.capacity.get() && self.free.borrow().is_empty();
             let failure = match grows.then(|| self.allocate(size)) {
                 Some(Ok(arena)) => break arena,
                 other => other,
@@ -225,7 +237,7 @@ impl<E: Env> Cache<E> {
         };
         self.serial.update(|serial| serial + 1);
         let state = SlabState::new(self.serial.get(), arena.size(), &self.backlog);
-        let slab = Slab { arena, state, begun: self.env.now(), segments: Vec::new() };
+        let slab = Slab { arena, state, segments: Vec::new() };
         self.slabs.borrow_mut().push_back(slab);
         Ok(())
     }
@@ -251,25 +263,75 @@ impl<E: Env> Cache<E> {
         Ok(Arena::new(pages))
     }
 
-    /// An unused slab: one that is no longer pinned, or the oldest one that can be evicted.
-    fn reclaim(&self) -> Option<Arena> {
-        let mut pinned = self.pinned.borrow_mut();
-        if let Some(at) = pinned.iter_mut().position(Arena::reset) {
-            self.pinned_bytes.update(|bytes| bytes - pinned[at].size());
-            return Some(pinned.swap_remove(at));
+    /// Evicts the written slabs that no reader wants, until it has passed over `wanted_max` others. The oldest slab is
+    /// always among those that it looks at. Gives back the slabs that have been free for long.
+    fn evict_unwanted(&self, wanted_max: usize) {
+        let now = self.env.now();
+        self.unpin(now);
+        self.search(0, 1, now);
+        self.searched.set(self.search(self.searched.get(), wanted_max, now));
+        let is_surplus = |(_, since): &mut (Arena, Instant)| now.since(*since) > FREE_FOR;
+        while let Some((arena, _)) = self.free.borrow_mut().pop_front_if(is_surplus) {
+            self.resize(self.size.get() - arena.size());
         }
+    }
+
+    /// Evicts unwanted slabs from the serial number `from` on. Returns the one at which the next search goes on.
+    fn search(&self, from: u64, mut wanted_max: usize, now: Instant) -> u64 {
         let mut slabs = self.slabs.borrow_mut();
-        loop {
-            let oldest = slabs.iter().position(|slab| !slab.state.is_dirty())?;
-            let Slab { mut arena, state, segments, .. } = slabs.remove(oldest)?;
-            for segment in segments.iter().filter_map(Weak::upgrade) {
-                segment.tail.borrow_mut().evict(state.serial);
+        let mut bytes = 0;
+        let retained = slabs.iter().rev().take_while(|slab| {
+            let has_room = bytes < RETAINED_BYTES;
+            bytes += slab.arena.size();
+            has_room
+        });
+        let retained = retained.count();
+        let mut at = slabs.partition_point(|slab| slab.state.serial < from);
+        while at + retained < slabs.len() {
+            if wanted_max == 0 {
+                return slabs[at].state.serial;
+            } else if slabs[at].state.is_dirty() {
+                at += 1;
+            } else if slabs[at].is_wanted(now) {
+                (at, wanted_max) = (at + 1, wanted_max - 1);
+            } else {
+                self.evict(slabs.remove(at).expect("it was looked at"), now);
             }
-            if arena.reset() {
+        }
+        0
+    }
+
+    fn evict(&self, Slab { mut arena, state, segments }: Slab<E>, now: Instant) {
+        for segment in segments.iter().filter_map(|(segment, _)| segment.upgrade()) {
+            segment.tail.borrow_mut().evict(state.serial);
+        }
+        if arena.reset() {
+            self.free.borrow_mut().push_back((arena, now));
+        } else {
+            self.pinned_bytes.update(|bytes| bytes + arena.size());
+            self.pinned.borrow_mut().push(arena);
+        }
+    }
+
+    /// Frees the pinned slabs whose responses have been sent.
+    fn unpin(&self, now: Instant) {
+        for arena in self.pinned.borrow_mut().extract_if(.., Arena::reset) {
+            self.pinned_bytes.update(|bytes| bytes - arena.size());
+            self.free.borrow_mut().push_back((arena, now));
+        }
+    }
+
+    /// An unused slab: a free one, or the oldest one that can be evicted, wanted or not.
+    fn reclaim(&self) -> Option<Arena> {
+        let now = self.env.now();
+        self.unpin(now);
+        loop {
+            if let Some((arena, _)) = self.free.borrow_mut().pop_back() {
                 return Some(arena);
             }
-            self.pinned_bytes.update(|bytes| bytes + arena.size());
-            pinned.push(arena);
+            let mut slabs = self.slabs.borrow_mut();
+            let oldest = slabs.iter().position(|slab| !slab.state.is_dirty())?;
+            self.evict(slabs.remove(oldest)?, now);
         }
     }
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::env::{Env, File, Space};
+use crate::iosched::IoScheduler;
 use crate::time::Timestamp;
 use crate::wait::Watch;
 
@@ -70,9 +71,15 @@ pub struct Volume {
     is_full: AtomicBool,
     /// That look found less than [`ROOMY_BYTES`] beyond the reserve.
     is_tight: AtomicBool,
+    scheduler: Arc<IoScheduler>,
 }
 
 impl Volume {
+    /// The scheduler of its device.
+    pub fn scheduler(&self) -> &Arc<IoScheduler> {
+        &self.scheduler
+    }
+
     /// The bytes that no log keeps free.
     fn usable_bytes(&self, space: Space) -> u64 {
         let usable = space.usable_bytes.saturating_sub(self.promised_bytes.load(Ordering::Relaxed));

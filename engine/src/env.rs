@@ -9,7 +9,9 @@ use std::future::Future;
 use std::io;
 use std::ops::{Deref, Range};
 use std::path::Path;
+use std::sync::Arc;
 
+use crate::iosched::IoScheduler;
 use crate::time::{Clock, Instant, Steady, Timestamp};
 
 mod descriptor;
@@ -24,6 +26,7 @@ mod read_buffer;
 pub mod real;
 pub mod sim;
 
+pub use memory::keep_heap_off_huge_pages;
 pub use piece::{Gone, Piece, Region, Slice};
 pub use pool::Pool;
 pub use trouble::{Trouble, is_unreadable, patiently};
@@ -31,6 +34,9 @@ pub use trouble::{Trouble, is_unreadable, patiently};
 /// Alignment, in bytes, of the position, the length and the memory of a write to a file that bypasses
 /// the page cache.
 pub const BLOCK_ALIGN: usize = 4096;
+
+/// A read of so many bytes gives way to syncs. A shorter one delays them less than its change of threads would.
+const LONG_READ_BYTES: usize = 128 << 10;
 
 /// One open file. Shared within its shard behind an `Rc`.
 ///
@@ -112,14 +118,10 @@ pub trait File: 'static {
         pos: u64,
         len: usize,
         on_miss: impl Fn(u64),
-    ) -> impl Future<Output = io::Result<Slice>> {
-        noting_miss(self.read_at(pos, len), move || on_miss(pos))
-    }
+    ) -> impl Future<Output = io::Result<Slice>>;
     /// Begins such a read now, if it would bypass the page cache and memory is at hand.
     #[doc(hidden)]
-    fn begin_direct_read(&self, _range: Range<u64>) -> Option<BegunRead> {
-        None
-    }
+    fn begin_direct_read(&self, range: Range<u64>) -> Option<BegunRead>;
     /// [`File::read_at`] from the device, whatever the page cache has. Also after [`File::bypass_cache`], which spares the cache.
     fn read_uncached(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>> {
         self.read_at(pos, len)
@@ -313,6 +315,8 @@ pub trait Env: Clone + 'static {
     fn add_volume(&self, _path: &Path) -> impl Future<Output = io::Result<()>> {
         async { Ok(()) }
     }
+    /// Paces the long reads of an added volume by the syncs that this scheduler sees.
+    fn pace_reads(&self, volume: &Path, scheduler: &Arc<IoScheduler>);
     /// Creates a directory and its missing parents; it may exist already.
     fn create_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
     /// Entries of a directory, sorted by name.

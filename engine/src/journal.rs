@@ -12,7 +12,8 @@
 //! There are two write-ahead logs (`wal`) of this form. The *synced* one survives a power cut, and answers
 //! acks=all. The *buffered* one stays in the page cache, survives the process, and answers acks=1.
 //! While a write is in flight the next frame fills: that is the group commit, across partitions, and
-//! its cost does not grow with their number. Bulk bypasses the synced one ([`crate::log::WriteBehind`]).
+//! its cost does not grow with their number. Bulk bypasses the synced one ([`crate::log::WriteBehind`]), and
+//! thick logs bypass both while their device is the limit ([`crate::iosched`]).
 //!
 //! The `checkpointer` frees the oldest parts, and `parts` adds, wipes and removes files. So the
 //! journal grows with the load, and keeps no record for a minute.
@@ -37,6 +38,7 @@ use crate::disk::Disk;
 use crate::env::{BLOCK_ALIGN, Env};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
+use crate::meter::Meter;
 use crate::mutants::{Mutant, armed};
 use crate::progress::Mark;
 use crate::usage::Usage;
@@ -116,6 +118,14 @@ pub(crate) struct Sizes {
     pub usage: Arc<Usage>,
 }
 
+/// The parts of a store through which its journal and its logs share the device.
+pub(crate) struct Device<E: Env> {
+    pub disk: Disk,
+    /// It counts the frames that wait.
+    pub backlog: Rc<Backlog>,
+    pub meter: Rc<Meter<E>>,
+}
+
 /// Where batches are put.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct At {
@@ -128,23 +138,21 @@ pub(crate) struct At {
 }
 
 impl<E: Env> Journal<E> {
-    /// A journal that has no files yet, and takes no entry until it is [started](Journal::start). Its frames count
-    /// as `backlog`.
+    /// A journal that has no files yet, and takes no entry until it is [started](Journal::start).
     pub(crate) fn new(
         env: &E,
         (data, index): (&Path, usize),
-        disk: &Disk,
+        device: &Device<E>,
         (limits, sizes): (Limits, Sizes),
-        backlog: &Rc<Backlog>,
     ) -> Journal<E> {
         assert!(limits.part_bytes.is_multiple_of(BLOCK_ALIGN as u64) && limits.part_bytes > 0);
         let header = Rc::new(HeaderFile::new(env, data, index, limits.mutant));
         Journal(Rc::new(Inner {
-            disk: disk.clone(),
+            disk: device.disk.clone(),
             limits,
-            wals: Kind::BOTH.map(|kind| Wal::new(kind, disk, &header, backlog, limits, &sizes)),
+            wals: Kind::BOTH.map(|kind| Wal::new(kind, device, &header, limits, &sizes)),
             header,
-            backlog: backlog.clone(),
+            backlog: device.backlog.clone(),
             turns: Turns::default(),
         }))
     }

@@ -12,10 +12,10 @@
 //! ## The path of a batch
 //!
 //! ```text
-//!  request's buffer ── one copy ──► the cache ── direct write, gathered ──► segment ── flush (bulk: acks=all)
+//!  request's buffer ── one copy ──► the cache ── direct write, gathered ──► segment ── flush (bulk, or a busy disk)
 //!     │                             (readers)
-//!     ├─ little waits: copy ──► the synced journal: one O_DSYNC write for all partitions (acks=all)
-//!     └─ acks=1: copy ────────► the buffered journal: one page cache write for all partitions
+//!     ├─ the disk has time: copy ──► the synced journal: one O_DSYNC write for all partitions (acks=all)
+//!     └─ and with acks=1: copy ────► the buffered journal: one page cache write for all partitions
 //! ```
 //!
 //! ## Guarantees
@@ -44,6 +44,8 @@
 //!   The drawing of the offsets is in it.
 //! * [`journal`]: makes that durable. It serves all logs of a shard with one write in flight: that is
 //!   the group commit.
+//! * [`iosched`]: measures a device for all its shards. While that is the limit, busy logs bypass the journal, and old
+//!   reads give way to syncs.
 //! * [`batch`]: Kafka's record batch v2, the only record format, as a checked view over bytes.
 //!   Bytes on the wire are bytes on disk.
 //! * [`segment`]: one file of a log and its index, which is rebuilt and never trusted.
@@ -71,6 +73,7 @@ pub mod env;
 pub mod epochs;
 pub mod histogram;
 pub mod ids;
+pub mod iosched;
 pub mod journal;
 pub mod log;
 pub mod mutants;
@@ -84,7 +87,9 @@ pub mod wait;
 mod backlog;
 mod cache;
 mod disk;
+mod meter;
 mod progress;
+mod readers;
 mod usage;
 
 pub use store::{Store, StoreError, StoreOptions, run};

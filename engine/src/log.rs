@@ -12,6 +12,7 @@
 //! a log that asks for that has the journal do it ([`crate::journal`]), any other is flushed when its
 //! settings say so. The rooms: `writer` (putting batches into segments, rolling, the ways in which a
 //! device says no), `write_behind` (the same by way of the `cache`, with `writeback` and `segment_writer`),
+//! `routing` (the journal or the segment), `rounds` (flushes that share a commit),
 //! `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
 //! elsewhere), [`truncation`] (taking back the end), `cut_copy` (keeping that end), [`read`], [`time`] (lookups by timestamp),
 //! [`transactions`], `cursor` and `walk` (checking stored batches), [`scrub`] and [`repair`] (finding and mending damage),
@@ -40,6 +41,7 @@ use crate::journal::{Journal, Registration};
 use crate::mutants::armed;
 use crate::producers::{ProducerError, Producers, SequenceCheck, Written};
 use crate::progress::Progress;
+use crate::readers::Readers;
 use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
 use crate::wait::{Closed, FairSemaphore, Gate, Turns, Watch};
@@ -74,6 +76,8 @@ mod outline;
 mod permits;
 mod prefetch;
 mod prefix;
+mod rounds;
+mod routing;
 mod segment_writer;
 mod swap;
 mod syncs;
@@ -85,6 +89,7 @@ mod writeback;
 mod writer;
 
 pub use crate::disk::{Disk, Volume};
+pub use crate::readers::ReaderId;
 pub use aside::Aside;
 pub use compact::{Cleaner, CompactError, Compacted};
 pub use cut_copy::CutName;
@@ -174,8 +179,9 @@ pub struct Shared<E: Env> {
     aside: [FairSemaphore<u64>; 5],
     files: Rc<OpenFiles<E>>,
     scans: Rc<index_file::Scans>,
+    rounds: Rc<rounds::Rounds>,
     /// By [`permits::Work`].
-    permits: [FairSemaphore<u64>; 2],
+    permits: [FairSemaphore<u64>; 3],
     /// Each small closed segment has a clone of the inner one.
     #[expect(clippy::redundant_allocation, reason = "clones of `Shared` must not count")]
     small: Rc<Rc<()>>,
@@ -198,6 +204,7 @@ impl<E: Env> Shared<E> {
             aside: aside::threads(),
             files,
             scans,
+            rounds: Rc::default(),
             permits: permits::semaphores(),
             small,
             follows_clean_stop: Rc::default(),
@@ -269,6 +276,8 @@ pub(crate) struct Inner<E: Env> {
     pub committed: Cell<Offset>,
     /// Present while it may keep its active segment open for writes.
     pub claim: RefCell<Option<Claim<E>>>,
+    /// The slabs of the cache that hold its batches have clones.
+    pub readers: Rc<RefCell<Readers>>,
     /// Tracks the tasks that work for this log.
     pub gate: Gate,
     pub observer: RefCell<Option<Weak<dyn Observer>>>,

@@ -306,6 +306,11 @@ impl Progress {
         self.appended.0 - self.requested.0
     }
 
+    /// The bytes that the writer has been asked for, and that their files lack.
+    pub fn queued_bytes(&self) -> u64 {
+        self.requested.0 - self.stored.0
+    }
+
     pub fn unflushed_bytes(&self) -> u64 {
         self.appended.0 - self.flushed.0
     }

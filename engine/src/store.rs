@@ -16,15 +16,18 @@ use crate::config::LogConfig;
 use crate::env::real::RealEnv;
 use crate::env::{Env, Queue, Trouble};
 use crate::ids::{PartitionIndex, TopicId, TopicPartition};
+use crate::iosched::IoScheduler;
 use crate::journal::{self, Journal, Outcome, Replayed};
 use crate::log::recovery::Expected;
 use crate::log::{Disk, Log, Shared, WritePath, Writeback};
+use crate::meter::Meter;
 use crate::wait::Turns;
 
 mod error;
 mod options;
 mod records;
 
+pub use crate::meter::Routing;
 pub use crate::mutants::store::StoreMutant;
 pub use crate::usage::{Figure, Usage};
 pub use error::StoreError;
@@ -247,8 +250,11 @@ impl<E: Env> Store<E> {
         self.0.journal_bytes.set((options.journals_bytes(space), limits.part_bytes));
         let backlog =
             Backlog::new(&shared.disk, limits.waiting_bytes_max, options.cache_bytes / 4 * 3);
-        let journal =
-            Journal::new(env, (dir, options.shard.0), &shared.disk, (limits, sizes), &backlog);
+        let scheduler = options.volume.scheduler();
+        env.pace_reads(dir, scheduler);
+        let meter = Rc::new(Meter::new(env, scheduler.clone(), backlog.clone(), options.routing));
+        let device = journal::Device { disk: shared.disk.clone(), backlog: backlog.clone(), meter };
+        let journal = Journal::new(env, (dir, options.shard.0), &device, (limits, sizes));
         options.share.inspect(|share| self.fit_journal(&journal, share));
         match journal.start().await {
             Err(error) if Trouble::of(&error) == Trouble::Full => {
@@ -264,7 +270,11 @@ impl<E: Env> Store<E> {
         let cache = Cache::new(env, options.cache_bytes, &backlog, usage);
         let is_direct = options.io_mode == IoMode::Direct && env.prefers_direct_io(dir);
         let writeback = Writeback::new(env, cache, is_direct);
-        shared.attach(WritePath { journal, writeback, settings: options.write_behind });
+        if is_direct {
+            scheduler.allow_direct_reads();
+        }
+        let (meter, settings) = (device.meter, options.write_behind);
+        shared.attach(WritePath { journal, writeback, meter, settings });
         options.share.inspect(|share| self.set_share(share));
         Ok(())
     }
@@ -340,6 +350,11 @@ impl<E: Env> Store<E> {
     /// Whether its segments are written by direct I/O. Known once it has started.
     pub fn is_direct(&self) -> bool {
         self.0.shared.write_path().is_some_and(|it| it.writeback.is_direct)
+    }
+
+    /// The scheduler of its device, which has the totals of all stores there; may be read on any thread.
+    pub fn scheduler(&self) -> &Arc<IoScheduler> {
+        self.0.options.volume.scheduler()
     }
 
     /// Its memory and disk space, and the hits of its cache; may be read on any thread.

@@ -244,6 +244,10 @@ struct TurnsState {
     left: RefCell<BTreeSet<u64>>,
     /// All tasks that ask are of one scheduling group.
     is_private: bool,
+    /// The tasks that may have a turn at a time, less one.
+    further: Cell<u64>,
+    /// So many turns that end let nobody in, because that number was lowered.
+    surplus: Cell<u64>,
 }
 
 /// The shared [`Turns`] that a task has or waits for. Tasks of other groups may wait behind it, so a
@@ -281,15 +285,26 @@ impl Turns {
     /// Turns for so many tasks at a time; at least 1.
     pub fn new(at_once: u64) -> Turns {
         let turns = Turns::default();
-        turns.0.now.raise(at_once - 1);
+        turns.resize(at_once);
         turns
     }
 
     /// The same for tasks of one scheduling group. They get no precedence over its other tasks.
     pub fn private(at_once: u64) -> Turns {
-        let state = TurnsState { is_private: true, ..TurnsState::default() };
-        state.now.raise(at_once - 1);
-        Turns(Rc::new(state))
+        let turns = Turns(Rc::new(TurnsState { is_private: true, ..TurnsState::default() }));
+        turns.resize(at_once);
+        turns
+    }
+
+    /// Changes how many tasks may have a turn at a time; at least 1. Those that have one keep it.
+    pub(crate) fn resize(&self, at_once: u64) {
+        let before = self.0.further.replace(at_once - 1) + 1;
+        for _ in at_once..before {
+            // A free turn goes at once.
+            let count = if self.is_free() { &self.0.next } else { &self.0.surplus };
+            count.update(|count| count + 1);
+        }
+        (before..at_once).for_each(|_| self.0.release());
     }
 
     /// Whether a task would get its turn at once.
@@ -345,16 +360,25 @@ async fn apart_holding<E: Env, T: Send + 'static>(
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let TurnsState { now, left, .. } = &*self.of.0;
-        if now.value() < self.number {
-            left.borrow_mut().insert(self.number);
-            return;
+        if self.of.0.now.value() < self.number {
+            self.of.0.left.borrow_mut().insert(self.number);
+        } else {
+            self.of.0.release();
         }
-        let mut next = now.value() + 1;
-        while left.borrow_mut().remove(&next) {
+    }
+}
+
+impl TurnsState {
+    /// Lets the next task in.
+    fn release(&self) {
+        if self.surplus.get() > 0 {
+            return self.surplus.update(|surplus| surplus - 1);
+        }
+        let mut next = self.now.value() + 1;
+        while self.left.borrow_mut().remove(&next) {
             next += 1;
         }
-        now.raise(next);
+        self.now.raise(next);
     }
 }
 
@@ -374,6 +398,22 @@ mod tests {
             drop(second);
             let _third = poll_once(waiting).await.expect("there is room");
             assert!(poll_once(turns.take()).await.is_none());
+        });
+    }
+
+    #[test]
+    fn fewer_turns_take_effect_as_the_present_ones_end() {
+        let turns = Turns::new(3);
+        block_on(async {
+            let mut held = vec![turns.take().await, turns.take().await, turns.take().await];
+            turns.resize(1);
+            held.truncate(1);
+            assert!(!turns.is_free());
+            let mut waiting = Box::pin(turns.take());
+            assert!(poll_once(&mut waiting).await.is_none());
+            turns.resize(2);
+            held.push(poll_once(waiting).await.expect("there is room"));
+            assert!(!turns.is_free());
         });
     }
 

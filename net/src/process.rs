@@ -21,7 +21,6 @@ use crate::broker::calls::ShardEnds;
 use crate::broker::log_dirs::LogDirs;
 use crate::broker::mesh::Ends;
 use crate::broker::shard::{Options, QuorumOptions};
-use crate::config::store::StoreConfig;
 use crate::config::{BrokerConfig, Resolved, Shown, listeners};
 use crate::env::lane::{LaneRx, LaneTx, lane};
 use crate::env::port::Binding;
@@ -220,7 +219,7 @@ fn serve(
     }
     if serves {
         let sizing = options.sizing;
-        let uses = sizing.memory_uses(&options.broker, &StoreConfig::of(&options.settings));
+        let uses = sizing.memory_uses(&options.broker, &options.stores);
         let worst_case: usize = uses.iter().map(|it| it.1).sum();
         tracing::info!(
             memory_mib = sizing.memory_bytes >> 20,

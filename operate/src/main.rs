@@ -6,6 +6,7 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
+    engine::env::keep_heap_off_huge_pages();
     security::java_options::export_krb5_conf();
     net::process::log_lines::init();
     operate::cli::main()

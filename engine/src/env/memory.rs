@@ -56,6 +56,19 @@ impl Pages {
     }
 }
 
+/// Gives this process huge pages only where it asks for them, as its caches do. A heap on huge pages takes 6 MiB for each
+/// shard, also a parked one. Kernels before Linux 6.18 refuse this, and go by their own setting.
+pub fn keep_heap_off_huge_pages() {
+    const EXCEPT_ADVISED: libc::c_ulong = 1 << 1;
+    let (disables, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
+    // SAFETY: the calls name no memory. An operator who has turned huge pages off for this process keeps that.
+    unsafe {
+        if libc::prctl(libc::PR_GET_THP_DISABLE, unused, unused, unused, unused) == 0 {
+            libc::prctl(libc::PR_SET_THP_DISABLE, disables, EXCEPT_ADVISED, unused, unused);
+        }
+    }
+}
+
 /// Maps `len` bytes at the start of a huge page; null if that fails.
 fn map_huge(len: usize) -> *mut u8 {
     let mapped_len = len.next_multiple_of(HUGE_PAGE_BYTES);

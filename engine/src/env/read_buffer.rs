@@ -31,11 +31,15 @@ pub(super) struct ReadBuffer {
 impl ReadBuffer {
     /// At least `len` bytes.
     pub fn new(len: usize) -> io::Result<ReadBuffer> {
-        let own = || Ok(ReadBuffer { pages: Some(Pages::new(len)?), is_pooled: false });
-        ReadBuffer::pooled(len).map_or_else(own, Ok)
+        ReadBuffer::pooled(len).map_or_else(|| ReadBuffer::unpooled(len), Ok)
     }
 
-    /// The same from the pool, if that has a page and the length suits one.
+    /// At least `len` bytes that no other read has used.
+    pub fn unpooled(len: usize) -> io::Result<ReadBuffer> {
+        Ok(ReadBuffer { pages: Some(Pages::new(len)?), is_pooled: false })
+    }
+
+    /// At least `len` bytes from the pool, if that has a page and the length suits one.
     pub fn pooled(len: usize) -> Option<ReadBuffer> {
         let mut pool = (HUGE_PAGE_BYTES / 8..=HUGE_PAGE_BYTES).contains(&len).then(pool)?;
         if pool.spare.is_empty() && pool.count < POOLED_MAX {

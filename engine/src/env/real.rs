@@ -18,6 +18,7 @@ use nix::sys::statvfs::{Statvfs, statvfs};
 
 use super::activity::{Activity, Tracked};
 use super::{Entry, Env, Open, Queue, Space};
+use crate::iosched::IoScheduler;
 use crate::time::{Clock, Instant, Steady, Timestamp};
 
 mod device;
@@ -25,10 +26,10 @@ mod epoll;
 mod file;
 mod line;
 mod paced;
-mod pacer;
 pub mod permissions;
 mod pools;
 mod processors;
+mod quota;
 mod ring;
 mod syscalls;
 #[cfg(test)]
@@ -104,8 +105,8 @@ impl RealEnv {
             turn: Cell::new((0, Instant::ZERO)),
             volumes: RefCell::default(),
             elsewhere: Rc::new(Device::new(
-                startup.pools.elsewhere.clone(),
-                Arc::default(),
+                &startup.pools.elsewhere,
+                startup.index,
                 startup.shards,
             )),
             startup,
@@ -151,7 +152,8 @@ impl RealEnv {
     /// Whether one of the log directories has synced just now, for any shard. Long work then has to give way.
     #[doc(hidden)]
     pub fn is_syncing(&self) -> bool {
-        self.0.volumes.borrow().iter().any(|(_, device)| device.pacer.is_syncing())
+        let now = self.now();
+        self.0.volumes.borrow().iter().any(|(_, device)| device.pacer(now).is_some())
     }
 
     /// While they do, waits until the loop has looked at sockets and timers. For the steps of a long send.
@@ -300,12 +302,11 @@ impl Env for RealEnv {
 
     async fn add_volume(&self, path: &Path) -> io::Result<()> {
         if !self.0.volumes.borrow().iter().any(|(dir, _)| dir == path) {
-            let (threads, pacer) = self.0.startup.pools.of_device(path);
-            let device = Device::new(threads, pacer, self.shards());
-            let workers = device.workers_max();
+            let device =
+                Device::new(&self.0.startup.pools.of_device(path), self.shard(), self.shards());
             self.0.volumes.borrow_mut().push((path.to_owned(), Rc::new(device)));
             let devices = self.0.volumes.borrow().len() as u32 + 1;
-            self.ring().inspect(|ring| ring.limit_workers(devices * workers));
+            self.ring().inspect(|ring| ring.limit_workers(devices * device::WORKERS_MAX));
         }
         let device = self.device_of(path);
         if device.mount.get().is_none() {
@@ -313,6 +314,10 @@ impl Env for RealEnv {
             device.mount.get_or_init(|| Arc::new(mount));
         }
         Ok(())
+    }
+
+    fn pace_reads(&self, volume: &Path, scheduler: &Arc<IoScheduler>) {
+        self.device_of(volume).scheduler.replace(Some(scheduler.clone()));
     }
 
     async fn create_dir(&self, path: &Path) -> io::Result<()> {

@@ -25,11 +25,12 @@
 //! Scheduling, disk, network, programs and test loads draw from streams of their own ([`Stream`]),
 //! so that a change of one does not shift the others.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use self::disk::{Done, Op};
@@ -37,6 +38,7 @@ use self::executor::Group;
 use self::file::Doing;
 use self::node::nothing;
 use super::{Entry, Env, Open, Queue, Space};
+use crate::iosched::IoScheduler;
 use crate::time::{Clock, Instant, Steady, Timestamp};
 
 mod disk;
@@ -44,10 +46,11 @@ pub mod drawn;
 pub mod executor;
 mod file;
 mod node;
+mod paced;
 pub mod random;
 pub mod seeds;
 
-pub use self::disk::{Cut, DiskCopy, End, Fault, OpKind, Side};
+pub use self::disk::{Cut, DiskCopy, End, Fault, OpKind, Side, Speed};
 pub use self::executor::Executor;
 pub use self::file::SimFile;
 pub use self::node::{Node, SimDisk};
@@ -155,6 +158,8 @@ struct Shard {
     random: Random,
     clock: Cell<Clock>,
     steady: Cell<Option<Steady>>,
+    /// That of the store that has started last.
+    scheduler: RefCell<Option<Arc<IoScheduler>>>,
 }
 
 impl SimEnv {
@@ -166,6 +171,7 @@ impl SimEnv {
             random,
             clock: Cell::default(),
             steady: Cell::default(),
+            scheduler: RefCell::default(),
         }))
     }
 
@@ -194,7 +200,7 @@ impl SimEnv {
     pub fn open(&self, path: &Path, how: Open) -> io::Result<SimFile> {
         let (node, life) = (&self.0.node, self.0.life);
         match node.at_once(life, Op::Open { path: path.to_owned(), how })? {
-            Done::Opened(id) => Ok(SimFile::new(node.clone(), life, id, how)),
+            Done::Opened(id) => Ok(SimFile::new(self.clone(), id, how)),
             other => unreachable!("an opening ended as {other:?}"),
         }
     }
@@ -258,9 +264,13 @@ impl Env for SimEnv {
 
     async fn open_file(&self, path: &Path, how: Open) -> io::Result<SimFile> {
         match self.start(Op::Open { path: path.to_owned(), how }).await? {
-            Done::Opened(id) => Ok(SimFile::new(self.0.node.clone(), self.0.life, id, how)),
+            Done::Opened(id) => Ok(SimFile::new(self.clone(), id, how)),
             other => unreachable!("an opening ended as {other:?}"),
         }
+    }
+
+    fn pace_reads(&self, _: &Path, scheduler: &Arc<IoScheduler>) {
+        self.0.scheduler.replace(Some(scheduler.clone()));
     }
 
     /// Every fourth seed has a file system that cannot be trusted with it.

@@ -21,6 +21,9 @@ use crate::progress::Mark;
 
 /// A part is freed when its first frame is so old.
 const LIVE_MAX: Duration = Duration::from_secs(15);
+/// Sealed parts that name only a few logs are freed at this age. That costs little, and a journal that grows has to write
+/// zeros into each new part.
+const LIVE_FOR_FEW: Duration = Duration::from_secs(2);
 /// By [`Kind`]: the bytes that are worth a checkpoint. The synced log's takes a flush of the volume.
 const STEP_BYTES: [u64; 2] = [128 << 20, 8 << 20];
 /// Such a checkpoint waits while more logs than this have yet to write their batches of those parts.
@@ -70,6 +73,11 @@ fn due<E: Env>(wal: &Wal<E>, parts: &Parts<E>) -> usize {
             .take_while(|it| is_written(*it))
             .last()
             .unwrap_or(step)
+    } else if sealed > 1
+        && older_than(LIVE_FOR_FEW) > 0
+        && logs_of(parts, sealed).len() <= FLUSHED_APART_MAX
+    {
+        sealed
     } else {
         0
     }

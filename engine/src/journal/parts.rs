@@ -24,6 +24,7 @@ use super::wal::Wal;
 use crate::disk::ROOMY_BYTES;
 use crate::env::memory::{HUGE_PAGE_BYTES, Pages};
 use crate::env::{Env, File, Open, Slice, Trouble};
+use crate::iosched::{Completion, Io};
 use crate::progress::Mark;
 use crate::time::Instant;
 
@@ -286,7 +287,7 @@ pub(super) async fn run<E: Env>(wal: &Wal<E>) -> io::Result<()> {
             }
             Job::Remove(part) => remove(wal, part).await?,
             Job::Wipe(mut part, range) => {
-                insist(&wal.env, async || zero(&part, range.clone(), || false).await).await?;
+                insist(&wal.env, async || zero(wal, &part, range.clone(), || false).await).await?;
                 part.leftover = None;
                 if range.start == 0 {
                     (part.used, part.begun) = (0, wal.env.now());
@@ -295,7 +296,7 @@ pub(super) async fn run<E: Env>(wal: &Wal<E>) -> io::Result<()> {
             }
             Job::Initialize(mut part, end) => {
                 let is_wanted = || wal.parts.borrow().is_starved || wal.is_closing.get();
-                part.initialized = match zero(&part, part.initialized..end, is_wanted).await {
+                part.initialized = match zero(wal, &part, part.initialized..end, is_wanted).await {
                     Err(error) if Trouble::of(&error) == Trouble::Device => return Err(error),
                     // It only costs speed.
                     zeroed => zeroed.unwrap_or(end),
@@ -373,6 +374,7 @@ fn is_roomy<E: Env>(wal: &Wal<E>) -> bool {
 
 /// Writes zeros over `range`, durably, until the part is wanted. Returns how far it has come.
 async fn zero<E: Env>(
+    wal: &Wal<E>,
     part: &Part<E>,
     range: Range<u64>,
     is_wanted: impl Fn() -> bool,
@@ -384,6 +386,7 @@ async fn zero<E: Env>(
     let mut pos = range.start;
     while pos < range.end && !is_wanted() {
         let len = (range.end - pos).min(ZEROS_BYTES);
+        let _metered = wal.meter.begin(Io::Zeros, Completion::of_blocks(0..len));
         part.file.write_synced(zeros.part(0..len as usize), pos).await?;
         pos += len;
     }

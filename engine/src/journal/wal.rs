@@ -12,13 +12,15 @@ use futures_lite::future;
 use super::frame::{Entry, HEAD_BYTES, Head, Kind, begin_entry, entry_bytes};
 use super::header::{HeaderFile, insist};
 use super::parts::{self, Parts};
-use super::{At, Limits, Registration, Sizes, checkpointer};
+use super::{At, Device, Limits, Registration, Sizes, checkpointer};
 use crate::backlog::Backlog;
 use crate::disk::Disk;
 use crate::env::memory::{Arena, Pages};
 use crate::env::{BLOCK_ALIGN, Env, File, Queue};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
+use crate::iosched::{Completion, Io};
+use crate::meter::Meter;
 use crate::mutants::{Mutant, StoreMutant, armed, is_active};
 use crate::prefetch;
 use crate::progress::Mark;
@@ -40,6 +42,7 @@ pub(super) struct Wal<E: Env> {
     /// Its parts bypass the page cache.
     pub is_direct: bool,
     pub disk: Disk,
+    pub meter: Rc<Meter<E>>,
     pub header: Rc<HeaderFile<E>>,
     pub limits: Limits,
     pub usage: Arc<Usage>,
@@ -88,9 +91,8 @@ struct Frame {
 impl<E: Env> Wal<E> {
     pub fn new(
         kind: Kind,
-        disk: &Disk,
+        device: &Device<E>,
         header: &Rc<HeaderFile<E>>,
-        backlog: &Rc<Backlog>,
         limits: Limits,
         sizes: &Sizes,
     ) -> Rc<Wal<E>> {
@@ -99,7 +101,8 @@ impl<E: Env> Wal<E> {
             env: header.env.clone(),
             kind,
             is_direct: kind == Kind::Synced && sizes.is_direct,
-            disk: disk.clone(),
+            disk: device.disk.clone(),
+            meter: device.meter.clone(),
             header: header.clone(),
             limits,
             usage: sizes.usage.clone(),
@@ -113,7 +116,7 @@ impl<E: Env> Wal<E> {
             named: RefCell::default(),
             wanted: Watch::new(0),
             hurried: Watch::new(0),
-            backlog: backlog.clone(),
+            backlog: device.backlog.clone(),
             tasks: Gate::default(),
         })
     }
@@ -338,9 +341,12 @@ impl<E: Env> Wal<E> {
         let bytes = frame.memory.bytes_mut();
         bytes[frame.used..len].fill(0);
         head.seal(bytes);
-        let bytes = frame.memory.slice(len);
+        let (bytes, used) = (frame.memory.slice(len), frame.used as u64);
         let write = async || match frame.is_synced && !self.has(Mutant::SkipSync) {
-            true => file.write_synced(bytes.clone(), pos).await.map(drop),
+            true => {
+                let _metered = self.meter.begin(Io::Frame, Completion::of_blocks(0..used));
+                file.write_synced(bytes.clone(), pos).await.map(drop)
+            }
             false => file.write_at(bytes.clone(), pos).await,
         };
         insist(&self.env, write).await?;

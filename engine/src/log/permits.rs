@@ -19,12 +19,14 @@ use crate::wait::{FairSemaphore, Permit};
 pub(super) enum Work {
     Flush,
     Checkpoint,
+    /// A flush in a [round](super::rounds). Producers wait for it, and a round should need only one commit.
+    Round,
 }
 
-/// The permits of each kind. They are few, because the journal's writes share the device. Flushes that overlap
+/// The permits of each kind. Those outside of rounds are few, because the journal's writes share the device. Flushes that overlap
 /// share one flush of the device's cache. The reserve lets other groups pass one whose logs wait for space.
-pub(super) fn semaphores() -> [FairSemaphore<u64>; 2] {
-    [FairSemaphore::new(6, 2), FairSemaphore::new(2, 1)]
+pub(super) fn semaphores() -> [FairSemaphore<u64>; 3] {
+    [FairSemaphore::new(6, 2), FairSemaphore::new(2, 1), FairSemaphore::new(32, 2)]
 }
 
 impl<E: Env> Inner<E> {

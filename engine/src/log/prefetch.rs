@@ -32,6 +32,8 @@ impl<E: Env> Log<E> {
                     state.epochs.entries().last().into_iter().for_each(value);
                     counted(Rc::as_ptr(&log.registration));
                     state.producers.prefetch(false);
+                } else {
+                    counted(Rc::as_ptr(&log.readers));
                 }
             }
             2 => {

@@ -9,6 +9,7 @@ use super::{Inner, Log};
 use crate::batch::RecordFault;
 use crate::env::{Env, File, Slice};
 use crate::ids::Offset;
+use crate::readers::ReaderId;
 use crate::segment::Segment;
 pub use crate::segment::tail::Limit;
 
@@ -102,6 +103,12 @@ impl<E: Env> Log<E> {
         }
     }
 
+    /// Notes that a reader asks for the records from `from` on. The cache keeps them for some seconds, or until that
+    /// reader asks for later ones. Of batches that no reader wants, it keeps only the newest few megabytes.
+    pub fn expect_reader(&self, reader: ReaderId, from: Offset) {
+        self.0.readers.borrow_mut().note(reader, from, self.0.env.now());
+    }
+
     /// Whether the cache has the batch that holds `from`, so that a read copies nothing and does not wait.
     pub fn is_cached(&self, from: Offset) -> bool {
         let segment = self.0.segment_after(None, from).filter(|_| from >= self.start());
@@ -149,12 +156,12 @@ impl<E: Env> Log<E> {
 }
 
 /// Begins the read of `bytes` with which a reader would go on at `next`, unless they may still change.
-fn begin_next_read<E: Env>(segment: &Segment<E>, next: Offset, bytes: usize) {
+fn begin_next_read<E: Env>(env: &E, segment: &Segment<E>, next: Offset, bytes: usize) {
     let entry = segment.index.borrow().as_ref().and_then(|index| index.at_or_before(next));
     let (Some((pos, _)), Some(file)) = (entry, segment.open_file()) else { return };
     let range = u64::from(pos)..u64::from(pos).saturating_add(bytes as u64);
     if range.end <= segment.stable_bytes() {
-        segment.ahead.begin(range, |range| file.begin_direct_read(range));
+        segment.ahead.begin(env, range, |range| file.begin_direct_read(range));
     }
 }
 
@@ -259,7 +266,7 @@ impl<E: Env> Inner<E> {
         let read = self.read_batches(&mut walk, from, limit, chunk).await;
         self.read_ahead(segment, walk.pos(), chunk.bytes);
         if chunk.bytes > limit.bytes_max / 2 {
-            begin_next_read(segment, chunk.next, want);
+            begin_next_read(&self.env, segment, chunk.next, want);
         }
         read
     }

@@ -317,6 +317,7 @@ impl<E: Env> Log<E> {
             waits_for_room: Watch::new(0),
             has_changed: false.into(),
             claim: None.into(),
+            readers: Rc::default(),
             gate: Gate::default(),
             observer: None.into(),
             me: me.clone(),

@@ -14,6 +14,7 @@ use super::{AppendError, Durability, Inner, Mutant, Status};
 use crate::disk::blocks_added;
 use crate::env::{BLOCK_ALIGN, Env, File, Open, Trouble, is_unreadable};
 use crate::ids::Offset;
+use crate::iosched::{Completion, Io};
 use crate::progress::Progress;
 use crate::segment::output::Output;
 use crate::segment::tail::Write;
@@ -170,7 +171,13 @@ impl<E: Env> Inner<E> {
         if output.is_direct {
             self.reserve(segment, output, &range).await?;
         }
+        let (io, completion) = match output.is_direct {
+            true => (Io::DirectWrite, Completion::of_blocks(range.clone())),
+            false => (Io::CachedWrite, Completion { bytes: len, ..Completion::default() }),
+        };
+        let metered = self.write_path.meter.begin(io, completion);
         output.write(parts, range.clone()).await?;
+        drop(metered);
         segment.tail.borrow_mut().on_written(range.end);
         let mut state = self.state.borrow_mut();
         state.queue.reserved_bytes -= blocks_added(range.clone());

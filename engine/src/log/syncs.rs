@@ -6,11 +6,12 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_lite::future::{or, poll_once};
+use futures_lite::future::or;
 
 use super::permits::Work;
 use super::{AppendError, Durability, Inner, Mutant, State};
 use crate::env::{Env, File, Queue};
+use crate::iosched::{Completion, Io};
 use crate::mutants::{StoreMutant, is_active};
 use crate::progress::{Mark, Progress};
 use crate::segment::Segment;
@@ -90,13 +91,13 @@ impl<E: Env> Inner<E> {
     }
 
     /// Waits for a permit, unless the flush is hurried. A hurry counts for one flush.
-    async fn permit_to_flush(&self) -> Option<Permit<u64>> {
+    async fn permit_to_flush(&self, work: Work) -> Option<Permit<u64>> {
         let hurried = self.state.borrow().syncing.clone().expect("the flush is noted");
         let is_hurried = async {
             let _ = hurried.reach(1).await;
             None
         };
-        let permit = or(is_hurried, self.permit(Work::Flush)).await;
+        let permit = or(is_hurried, self.permit(work)).await;
         if hurried.value() > 0 {
             self.state.borrow_mut().syncing = Some(Watch::new(0));
         }
@@ -181,6 +182,7 @@ impl<E: Env> Inner<E> {
         };
         // A segment stays dirty for the batches that are still on their way to its file.
         for segment in segments.iter().rev().filter(|it| it.dirty.replace(it.has_work())) {
+            let _metered = self.write_path.meter.begin(Io::Flush, Completion::default());
             match segment.output() {
                 Some(output) => output.file.sync().await?,
                 None => self.patient_file(segment).await?.sync().await?,
@@ -218,21 +220,34 @@ impl<E: Env> Inner<E> {
 
 /// Flushes once, and again while that is due. Exactly one runs per log: `State::syncing`.
 async fn sync<E: Env>(log: Rc<Inner<E>>, _counted: Rc<()>) {
-    let mut is_due = true;
+    let (mut is_due, mut working) = (true, None);
     while is_due {
+        let is_in_round = log.state.borrow().queue.lane.bypasses;
+        let joined = working.take().filter(|_| is_in_round);
         // Before the permit: a writer may wait for a descriptor that a waiting log holds.
-        let (mut mark, written) = (log.mark(), log.write_out());
-        if !log.shared.bounds.has(Mutant::FlushUnwritten) && written.await.is_err() {
+        let mut mark = log.mark();
+        if log.shared.bounds.has(Mutant::FlushUnwritten) {
+            drop(log.write_out());
+        } else if is_in_round {
+            let joined = joined.unwrap_or_else(|| log.shared.rounds.work());
+            let Ok(written) = log.write_for_round(joined).await else { break };
+            (mark, working) = (written, Some(log.shared.rounds.work()));
+        } else if log.write_out().await.is_err() {
             break;
         }
-        let permit = log.permit_to_flush().await;
+        let permit = log.permit_to_flush(if is_in_round { Work::Round } else { Work::Flush }).await;
         if !log.state.borrow().status.is_at_work() {
             break;
         }
-        if poll_once(log.write_out()).await == Some(Ok(())) {
+        // In a round, a write that began now would only delay the commit.
+        if !is_in_round {
+            drop(log.write_out());
+        }
+        if log.state.borrow().progress.stored() >= log.mark().position {
             mark = log.mark();
         }
         let skips = log.shared.bounds.has(Mutant::SkipSync);
+        let begun = log.env.now();
         let flushed = if skips { Ok(Vec::new()) } else { log.flush_segments(mark, permit).await };
         let finished = match flushed {
             Err(_) if log.shared.bounds.has(Mutant::IgnoreFailedSync) => Vec::new(),
@@ -242,6 +257,9 @@ async fn sync<E: Env>(log: Rc<Inner<E>>, _counted: Rc<()>) {
             }
             Ok(finished) => finished,
         };
+        if is_in_round {
+            log.shared.rounds.on_flushed(log.env.now().since(begun));
+        }
         log.state.borrow_mut().counters.syncs += 1;
         log.on_flushed(mark);
         log.finish(finished).await;

@@ -7,6 +7,7 @@
 //! | acks=1, likewise | the buffered journal ([`Log::write_soon`]) | the synced one | likewise |
 //! | bulk: its log has much waiting | either of those, or its segment | a flush of the segment | at once |
 //! | in a log that needs no sync | the buffered journal | a later flush | later, gathered with others |
+//! | in a [thick](super::routing) log, while the device is the limit | its segment | a flush of the segment, or a later one | at once |
 //!
 //! The room for a batch is counted when it is appended. If another program takes that room first,
 //! the writer retries until there is some, and the log refuses further batches meanwhile.
@@ -20,11 +21,13 @@ use std::time::Duration;
 
 use derive_where::derive_where;
 
+use super::routing::Lane;
 use super::{AppendError, Inner, Log, Shared, State, Writeback, segment_writer};
 use crate::batch::{Checked, Header};
 use crate::disk::{ROOMY_BYTES, blocks_added};
 use crate::env::{BLOCK_ALIGN, Env, Queue};
 use crate::journal::{At, Journal, Kind};
+use crate::meter::Meter;
 use crate::mutants::{StoreMutant, is_active};
 use crate::progress::{Mark, Position};
 use crate::segment::{SECTOR, Segment};
@@ -62,6 +65,7 @@ impl Default for WriteBehind {
 pub(crate) struct WritePath<E: Env> {
     pub journal: Journal<E>,
     pub writeback: Rc<Writeback<E>>,
+    pub meter: Rc<Meter<E>>,
     pub settings: WriteBehind,
 }
 
@@ -92,6 +96,7 @@ pub(crate) struct WriteQueue<E: Env> {
     pub reserved_bytes: u64,
     /// Bulk that counts as backlog until it is flushed: the end of each append, and its length.
     unflushed: VecDeque<(Position, usize)>,
+    pub lane: Lane,
     /// Why the writer is retrying.
     pub refusal: Option<AppendError>,
 }
@@ -121,7 +126,7 @@ impl<E: Env> Inner<E> {
         &self.write_path.writeback
     }
 
-    /// Whether the next `len` bytes bypass the journal. So do those behind such bytes that are still
+    /// Whether the next `len` bytes bypass the journal on any route. So do those behind such bytes that are still
     /// unwritten: a replay after a kill would leave a hole before them.
     pub(super) fn is_bulk(&self, state: &State<E>, len: usize) -> bool {
         state.progress.unsynced_bytes() + len as u64 >= self.write_path.settings.bulk_bytes
@@ -144,7 +149,12 @@ impl<E: Env> Inner<E> {
         let (writeback, mut pos) = (self.writeback(), segment.size.get());
         self.use_claim();
         let base = batches.peek().expect("there is a first one").0.base_offset();
-        writeback.cache.make_room(&segment, base, len, writeback.deferred_logs())?;
+        writeback.cache.make_room(
+            (&segment, &self.readers),
+            base,
+            len,
+            writeback.deferred_logs(),
+        )?;
         // Before the copy: an atomic operation would wait for its stores.
         let reserved = blocks_added(pos..pos + len as u64);
         if reserved > 0 {
@@ -272,7 +282,7 @@ impl<E: Env> Inner<E> {
     }
 
     pub(super) fn write_soon(&self) {
-        if !self.put_buffered() {
+        if self.state.borrow().queue.lane.bypasses || !self.put_buffered() {
             drop(self.write_out());
         }
     }
@@ -281,6 +291,10 @@ impl<E: Env> Inner<E> {
     fn put_buffered(&self) -> bool {
         let state = &mut *self.state.borrow_mut();
         let from = state.progress.unbuffered_from();
+        let from = match is_active(StoreMutant::BufferSkipsUnwritten) {
+            true => from.max(state.queue.lane.last_batch),
+            false => from,
+        };
         if from >= state.end() || !state.status.is_at_work() {
             return true;
         }
@@ -314,6 +328,7 @@ impl<E: Env> Inner<E> {
                 return false;
             }
             state.progress.on_buffering(end);
+            self.count_journaled(state, Kind::Buffered, to - start);
         }
         true
     }

@@ -137,7 +137,7 @@ impl<E: Env> Inner<E> {
         let stamped = || headers.iter().zip(run.iter().map(|(batch, _)| *batch));
         let parts = || stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
         let needs_sync = state.required() == Durability::Synced;
-        let (base, may_journal) = (state.end(), needs_sync && !self.is_bulk(state, len));
+        let (base, may_journal) = (state.end(), self.choose_lane(state, len));
         self.enqueue(state, len, stamped())?;
         stamped().fold(base, |from, (header, batch)| state.note(segment, from, header, batch, now));
         let mut unjournaled = segment.unjournaled.borrow_mut();
@@ -152,6 +152,7 @@ impl<E: Env> Inner<E> {
         match journal {
             Some(journal) => {
                 *unjournaled = SectorStart::default();
+                self.count_journaled(state, Kind::Synced, len as u64);
                 if self.is_nearly_bulk(state) {
                     journal.hurry();
                 }

@@ -34,6 +34,10 @@ pub enum StoreMutant {
     TrustReplaced,
     /// Batches count as checked although their pages have come from the device again.
     TrustReloaded,
+    /// A log that changes to its segments lets the journal give up its entries without a flush.
+    LeaveJournalEarly,
+    /// A log that returns to the buffered journal leaves out the batches that are still on their way to the segment.
+    BufferSkipsUnwritten,
 }
 
 impl StoreMutant {
@@ -45,4 +49,8 @@ impl StoreMutant {
         StoreMutant::ForgetUnsynced,
         StoreMutant::ReuseUnannounced,
     ];
+
+    /// Those that show only in a log that changes its route.
+    pub const OF_ROUTES: &[StoreMutant] =
+        &[StoreMutant::LeaveJournalEarly, StoreMutant::BufferSkipsUnwritten];
 }

@@ -226,6 +226,12 @@ impl Tail {
         self.unwritten_from = self.runs.back().filter(|last| last.is_dirty).map(|_| end);
     }
 
+    /// The offset after its last batch in a slab, if it still has one there.
+    pub fn end_in(&self, serial: u64) -> Option<Offset> {
+        let newer = self.runs.partition_point(|run| run.slab.serial <= serial);
+        self.runs.get(newer.checked_sub(1)?).map(|run| run.next)
+    }
+
     /// Drops its runs in a slab, and all before them.
     pub fn evict(&mut self, serial: u64) {
         while let Some(run) = self.runs.pop_front_if(|first| first.slab.serial <= serial) {

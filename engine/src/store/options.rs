@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::env::{BLOCK_ALIGN, Space};
 use crate::journal::{Limits, PARTS_MIN, Sizes};
 use crate::log::{Bounds, Volume, WriteBehind};
+use crate::meter::Routing;
 use crate::usage::Usage;
 
 /// The journals of a directory take at most this part of its volume, unless that leaves them too few parts.
@@ -47,6 +48,8 @@ pub struct StoreOptions {
     pub bounds: Bounds,
     /// When its logs write their segments.
     pub write_behind: WriteBehind,
+    /// How it chooses between its journal and its segments.
+    pub routing: Routing,
     /// Its first share, if that [changes](super::Store::set_share). The other options are then the most that it gets.
     #[doc(hidden)]
     pub share: Option<Share>,
@@ -77,6 +80,7 @@ impl Default for StoreOptions {
             journal: Limits::default(),
             bounds: Bounds::default(),
             write_behind: WriteBehind { delay: WRITE_DELAY, ..WriteBehind::default() },
+            routing: Routing::default(),
             share: None,
         }
     }

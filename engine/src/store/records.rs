@@ -10,7 +10,7 @@ use crate::config::EngineLimits;
 use crate::env::Env;
 use crate::env::real::RealEnv;
 use crate::ids::{LeaderEpoch, Offset};
-use crate::log::{Appended, Limit, Log, ReadError};
+use crate::log::{Appended, Limit, Log, ReadError, ReaderId};
 use crate::time::Timestamp;
 
 /// The bytes of batches that one read takes, unless its first batch is larger.
@@ -89,6 +89,7 @@ impl<E: Env> StoreLog<E> {
         let (mut records, mut scratch) = (Vec::new(), Vec::new());
         loop {
             let limit = Limit { bytes_max: READ_BYTES, bound: self.0.end(), at_least_one: true };
+            self.0.expect_reader(ReaderId::default(), from);
             let chunk = self.0.read(from, limit).await?;
             for batch in chunk.slices.iter().flat_map(|slice| batch::batches(slice)) {
                 let batch = batch.expect("a log returns whole batches");

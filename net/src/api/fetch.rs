@@ -89,7 +89,13 @@ pub async fn start<E: NetEnv>(
     let (isolation, reach) = (read::isolation(request.isolation_level), Reach::of(request));
     let mut fetch = Fetch {
         header: RequestHeader { api, version, correlation_id, client_id: None },
-        terms: Terms { tenant, isolation, reach, names_ids: version >= IDS_VERSION_MIN },
+        terms: Terms {
+            tenant,
+            isolation,
+            reach,
+            reader: read::reader_at(context.peer),
+            names_ids: version >= IDS_VERSION_MIN,
+        },
         max_wait: deadline::patience(request.max_wait_ms),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
         bytes_max,

@@ -52,6 +52,8 @@ pub struct Options {
     pub limits: EngineLimits,
     /// Limits of each log.
     pub bounds: Bounds,
+    /// The settings of the stores as they were given. [`Options::settings`] shows the sizes that follow from them.
+    pub stores: StoreConfig,
     /// Requests of one connection that may wait for their responses.
     pub requests_in_flight_max: usize,
     /// The capacities that follow from the machine.
@@ -181,7 +183,8 @@ impl Options {
         sizing.fit(&mut broker, &settings);
         broker.shard_queued_bytes_max = sizing.request_bytes;
         broker.engine.decompressed_bytes_max = sizing.decompressed_bytes as u64;
-        let cache_bytes = sizing.cache_bytes(&broker, &StoreConfig::of(&settings));
+        let stores = StoreConfig::of(&settings);
+        let cache_bytes = sizing.cache_bytes(&broker, &stores);
         for shown in &mut settings {
             let value = match shown.name {
                 "log.cache.bytes" => Some(cache_bytes),
@@ -203,6 +206,7 @@ impl Options {
             log: broker.log.clone(),
             limits: broker.engine,
             bounds: Bounds { old_files_max, written_files_max: descriptors / 8 * 3, ..bounds },
+            stores,
             requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
             sizing,
             fetch_sessions_max: broker.fetch_sessions_max.div_ceil(shards),
@@ -234,10 +238,10 @@ impl Options {
 
     /// The options for the stores of one of `count` shards, before its log directories divide them.
     pub(super) fn store(&self, index: usize, count: usize) -> StoreOptions {
-        let (mut options, store) = (StoreOptions::default(), StoreConfig::of(&self.settings));
+        let (mut options, store) = (StoreOptions::default(), &self.stores);
         options.io_mode = if store.is_direct { IoMode::Direct } else { IoMode::Buffered };
-        options.cache_bytes = self.sizing.cache_bytes(&self.broker, &store) / count;
-        options.journal_bytes = store.journal_bytes;
+        options.cache_bytes = self.sizing.cache_bytes(&self.broker, store) / count;
+        (options.journal_bytes, options.routing) = (store.journal_bytes, store.routing);
         (options.shard, options.journal, options.bounds) =
             ((index, count), self.journal, self.bounds);
         if Mode::of(&self.settings, count) != Mode::Fixed {
@@ -251,13 +255,13 @@ impl Options {
 
     /// The limits of a shard's stores while `width` of `count` shards divide them, before its log directories do.
     pub(super) fn share(&self, width: usize, count: usize) -> Share {
-        let (sizing, store) = (self.sizing.narrowed(width), StoreConfig::of(&self.settings));
+        let (sizing, store) = (self.sizing.narrowed(width), &self.stores);
         let widened = |own: usize| own.saturating_mul(count) / width;
         let pending_bytes = |sizing: &Sizing| sizing.pending_bytes(&self.broker) as f64;
         let growth = pending_bytes(&sizing) / pending_bytes(&self.sizing);
         Share {
             stores: width,
-            cache_bytes: sizing.cache_bytes(&self.broker, &store) / width,
+            cache_bytes: sizing.cache_bytes(&self.broker, store) / width,
             waiting_bytes_max: (self.journal.waiting_bytes_max as f64 * growth) as usize,
             old_files_max: widened(self.bounds.old_files_max).min(Bounds::default().old_files_max),
             written_files_max: widened(self.bounds.written_files_max),

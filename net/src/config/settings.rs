@@ -594,6 +594,7 @@ pub static SETTINGS: &[Setting] = &[
     super::store::DIRECT_IO,
     super::store::CACHE,
     super::store::JOURNAL,
+    super::store::ROUTING,
     super::healing::STALL_TIMEOUT,
     super::healing::RECOVERY_TIMEOUT,
     super::healing::SCRUB_INTERVAL,

@@ -1,5 +1,9 @@
 //! The settings of the stores: how segments are written, and the sizes of cache and journal.
 
+use std::time::Duration;
+
+use engine::store::Routing;
+
 use super::Shown;
 use super::settings::{Apply, Setting, Values, row};
 
@@ -13,6 +17,8 @@ pub struct StoreConfig {
     pub cache_bytes: usize,
     /// `log.journal.bytes`.
     pub journal_bytes: u64,
+    /// `log.journal.routing`.
+    pub routing: Routing,
     /// Whether the broker has a bucket, whose buffers take a part of the cache's memory.
     pub is_tiered: bool,
 }
@@ -24,6 +30,7 @@ impl StoreConfig {
             is_direct: DIRECT_IO.flag_in(settings),
             cache_bytes: CACHE.number_in(settings) as usize,
             journal_bytes: JOURNAL.number_in(settings) as u64,
+            routing: ROUTING.value_in(settings, parse_routing),
             is_tiered: super::tiering::has_bucket(settings),
         }
     }
@@ -55,6 +62,26 @@ pub(super) const JOURNAL: Setting = row(
     "Size to which the journals of one log directory may grow; at most a 16th of its volume.",
     Apply::Checked,
 );
+
+pub(super) const ROUTING: Setting = row(
+    "log.journal.routing",
+    Values::Text,
+    "auto",
+    "",
+    "`auto` lets busy partitions bypass the journal while their disk is the limit; `random` is for tests.",
+    Apply::Text(|_, text| parse_routing(text).map(drop)),
+);
+
+/// With `random`, the mean time between two changes of the route.
+const RANDOM_ROUTE_FOR: Duration = Duration::from_millis(20);
+
+fn parse_routing(text: &str) -> Result<Routing, String> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "auto" => Ok(Routing::Measured),
+        "random" => Ok(Routing::Random(RANDOM_ROUTE_FOR)),
+        _ => Err(format!("`{text}` is not auto or random")),
+    }
+}
 
 #[test]
 fn the_settings_reach_the_stores_and_bad_values_are_refused() {

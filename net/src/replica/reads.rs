@@ -7,7 +7,7 @@ use std::sync::Arc;
 use engine::env::Piece;
 use engine::histogram::raise;
 use engine::ids::{BrokerId, Offset, TopicPartition};
-use engine::log::Limit;
+use engine::log::{Limit, ReaderId};
 use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::wait::Watch;
 use replication::messages::FetchFault;
@@ -111,6 +111,7 @@ async fn read_cached<E: NetEnv>(
         for read in round {
             let found = begin(shard, limits.replica, read).map(|(partition, allowed)| {
                 let (log, mut pieces, mut next) = (partition.log(), Pieces::new(), read.from);
+                log.expect_reader(ReaderId(limits.replica.0.unsigned_abs().into()), read.from);
                 if allowed > 0 && read.from != log.end() {
                     let bytes_max = left.min(limits.partition_bytes_max).min(allowed);
                     let limit = Limit { bytes_max, bound: log.end(), at_least_one: false };

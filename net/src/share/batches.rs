@@ -61,8 +61,10 @@ pub(super) async fn read<E: NetEnv>(
         leader_epoch: None,
         last_fetched_epoch: None,
         route: Route::Leader,
+        reader: read::SHARE_READER,
         isolation,
     };
+    shard.partitions().opened(id).inspect(|it| it.log().expect_reader(spec.reader, from));
     let until = shard.env().now().after(read::OVERSIZED_WAIT_MAX);
     let part = read::read_granted(shard.partitions(), reader, &spec, bytes_max, Some(until)).await;
     let found = part.read.map_err(|fault| errors::of_fetch(&fault))?;

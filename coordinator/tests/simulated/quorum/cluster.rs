@@ -420,7 +420,7 @@ async fn read_all(env: &SimEnv, dir: &Path) -> Files {
             files.extend(Box::pin(read_all(env, &path)).await);
         } else {
             let file = env.open(&path, Open::Read).unwrap();
-            let len = file.len().unwrap();
+            let len = file.size().await.unwrap();
             files.push((path, Some(file.read_at(0, len as usize).await.unwrap().to_vec())));
         }
     }

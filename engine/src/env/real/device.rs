@@ -1,7 +1,7 @@
 //! One shard's share of a device. Each log directory has threads and permits of its own, so a
-//! stalled one holds nothing that the others need. The shards divide the permits.
+//! stalled one holds nothing that the others need. The shards that use it [divide](super::quota) the permits.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -11,20 +11,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 use nix::sys::statfs::{self, FsType};
 use nix::sys::statvfs::fstatvfs;
 
-use super::pacer::Pacer;
+use super::pools::SharedDevice;
+use super::quota::{AT_ONCE_MAX, Quota};
 use super::space_of;
 use crate::env::Space;
 use crate::env::pool::Pool;
+use crate::iosched::IoScheduler;
 use crate::time::Instant;
 use crate::wait::Turns;
 
-/// Most operations of one kind that a shard runs at a time. Each takes a thread, or a worker of the kernel. Flushes that
-/// overlap share a commit of the file system's journal, and a flush of the device's cache.
-const AT_ONCE_MAX: u64 = 8;
-/// The same for all shards together, as long as each keeps two.
-const ALL_AT_ONCE_MAX: u64 = 32;
+/// Most calls on names and lengths that a shard runs at a time, and all shards together as long as each keeps two.
+const METADATA_CALLS_MAX: u64 = 8;
+const ALL_METADATA_CALLS_MAX: u64 = 32;
 /// The ring's operations that need no permit: two journal writes, a header, write-backs and read-ahead.
 const UNPERMITTED_MAX: u32 = 6;
+/// The most workers of a shard's ring that one device can occupy.
+pub(super) const WORKERS_MAX: u32 = 3 * AT_ONCE_MAX as u32 + UNPERMITTED_MAX;
 
 /// File systems on which direct I/O is missing, or no faster than the page cache: tmpfs, ramfs and ZFS.
 const BUFFERED: [FsType; 3] =
@@ -42,15 +44,15 @@ const SYNCFS_KERNEL_MIN: (u32, u32) = (5, 17);
 
 pub(super) struct Device {
     pub threads: Arc<Pool>,
-    pub pacer: Arc<Pacer>,
-    at_once: u64,
-    pub writes: Turns,
+    /// Present once a store has started on it.
+    pub scheduler: RefCell<Option<Arc<IoScheduler>>>,
+    pub writes: Quota,
     /// Each direct write with such a permit holds a clone.
     pub writing: Rc<()>,
     /// Until then its queue counts as having room, because a synced write has just passed.
     pub room_until: Cell<Instant>,
-    pub flushes: Turns,
-    pub reads: Turns,
+    pub flushes: Quota,
+    pub reads: Quota,
     /// Calls on names and lengths.
     pub metadata: Turns,
     /// Each write-back that is being started holds a clone.
@@ -70,27 +72,28 @@ pub(super) struct Mount {
 }
 
 impl Device {
-    pub fn new(threads: Arc<Pool>, pacer: Arc<Pacer>, shards: usize) -> Device {
-        let at_once = (ALL_AT_ONCE_MAX / shards as u64).clamp(2, AT_ONCE_MAX);
+    pub fn new(shared: &SharedDevice, shard: usize, shards: usize) -> Device {
+        let [writes, flushes, reads] = shared.users.each_ref().map(|it| Quota::new(it, shard));
         Device {
-            threads,
-            pacer,
-            at_once,
-            writes: Turns::new(at_once),
+            threads: shared.threads.clone(),
+            scheduler: RefCell::default(),
+            writes,
             writing: Rc::default(),
             room_until: Cell::new(Instant::ZERO),
-            flushes: Turns::new(at_once),
-            reads: Turns::new(at_once),
-            metadata: Turns::new(at_once),
+            flushes,
+            reads,
+            metadata: Turns::new(
+                (ALL_METADATA_CALLS_MAX / shards as u64).clamp(2, METADATA_CALLS_MAX),
+            ),
             write_backs: Arc::default(),
             prefetches: Arc::default(),
             mount: OnceCell::new(),
         }
     }
 
-    /// The most workers of the shard's ring that this device can occupy.
-    pub fn workers_max(&self) -> u32 {
-        3 * self.at_once as u32 + UNPERMITTED_MAX
+    /// Its scheduler, if long reads have to give way to syncs.
+    pub fn pacer(&self, now: Instant) -> Option<Arc<IoScheduler>> {
+        self.scheduler.borrow().as_ref().filter(|it| it.is_syncing(now)).cloned()
     }
 
     /// Whether the caller's is the only direct write with a permit, and the first since the queue has had room.

@@ -1,6 +1,6 @@
 //! Open files. Writes, flushes and cold reads go through the shard's ring, or without
 //! one to the threads of their [`Device`]. The shard itself only copies cached bytes. While the device syncs,
-//! long reads of old records run on those threads, at the pace of its [pacer](super::pacer).
+//! long reads of old records run on those threads, at the pace of its [scheduler](crate::iosched).
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -15,11 +15,14 @@ use futures_lite::future::or;
 use nix::libc;
 
 use super::device::Device;
+use super::paced::Pacer;
 use super::{RealEnv, paced, space_of, syscalls};
 use crate::env::descriptor::Descriptor;
 use crate::env::memory::Pages;
 use crate::env::read_buffer::ReadBuffer;
-use crate::env::{self, BLOCK_ALIGN, BegunRead, Env, Gone, Open, Piece, Region, Slice, Space};
+use crate::env::{
+    self, BLOCK_ALIGN, BegunRead, Env, Gone, LONG_READ_BYTES, Open, Piece, Region, Slice, Space,
+};
 use crate::histogram::Histogram;
 use crate::time::Instant;
 use crate::wait::Turn;
@@ -43,9 +46,7 @@ const WRITE_BACKS_MAX: usize = 2;
 /// Ranges that a shard reads ahead on a device at a time. Further ones are left to their readers.
 const PREFETCHES_MAX: usize = 2;
 
-/// A read of so many bytes gives way to syncs. A shorter one delays them less than its change of threads would.
-const LONG_READ_BYTES: usize = 128 << 10;
-/// The read-ahead of a reader with such reads. They do not need it while they bypass the page cache.
+/// The read-ahead of a reader with long reads. They do not need it while they bypass the page cache.
 const LONG_PREFETCH_BYTES: u64 = 4 * LONG_READ_BYTES as u64;
 
 /// Closed files of a shard whose descriptors responses still hold. At so many, reads are copied instead.
@@ -119,6 +120,12 @@ impl RealFile {
             is_direct,
             inline_until: Cell::new(Instant::ZERO),
         }
+    }
+
+    /// Present while long reads have to give way to syncs.
+    fn pacer(&self) -> Option<Pacer> {
+        let scheduler = self.device.pacer(self.env.now())?;
+        Some(Pacer { scheduler, origin: self.env.0.startup.origin })
     }
 
     /// Runs a call that may wait for the device on one of its threads.
@@ -213,7 +220,7 @@ impl RealFile {
         while bytes.len() < len {
             let have = bytes.len();
             let at = pos + have as u64;
-            let permit = self.device.reads.take().await;
+            let permit = self.device.reads.take(self.env.now()).await;
             let mut read = Err(io::Error::from_raw_os_error(libc::ECANCELED));
             let mut permit = Some(permit);
             if let Some(ring) = self.env.ring() {
@@ -240,8 +247,14 @@ impl RealFile {
     }
 
     /// Reads and copies on a thread, so that the shard stays free for writes.
-    async fn read_paced(&self, pos: u64, len: usize, on_miss: impl Fn()) -> io::Result<Slice> {
-        let (_permit, pacer) = (self.device.reads.take().await, self.device.pacer.clone());
+    async fn read_paced(
+        &self,
+        pacer: Pacer,
+        pos: u64,
+        len: usize,
+        on_miss: impl Fn(),
+    ) -> io::Result<Slice> {
+        let _permit = self.device.reads.take(self.env.now()).await;
         let is_miss = !syscalls::is_cached(&self.file, &(pos..pos + len as u64));
         if is_miss {
             on_miss();
@@ -255,7 +268,7 @@ impl RealFile {
     }
 
     async fn flush(&self, permit: Option<Turn>) -> io::Result<()> {
-        let (begun, _syncing) = (self.env.now(), self.device.pacer.begin_sync());
+        let begun = self.env.now();
         self.waiting.update(|(_, end)| (end, end));
         let flushed = match self.env.ring() {
             Some(ring) => match ring.sync((self.file.clone(), permit)).await {
@@ -299,7 +312,7 @@ impl env::File for RealFile {
     }
 
     async fn write_some(&self, parts: Vec<Slice>, pos: u64) -> io::Result<(usize, Vec<Slice>)> {
-        let permit = self.device.writes.take().await;
+        let permit = self.device.writes.take(self.env.now()).await;
         let _counted = self.is_direct.get().then(|| self.device.writing.clone());
         let (written, parts) =
             self.write_once(parts, 0, pos, 0, Some(permit)).await.map_err(counted)?;
@@ -311,11 +324,7 @@ impl env::File for RealFile {
     where
         B: Deref<Target = [u8]> + Send + 'static,
     {
-        let (mut parts, _syncing) = (vec![bytes], self.device.pacer.begin_sync());
-        if self.is_direct.get() {
-            self.device.pacer.allow_direct_reads();
-        }
-        let mut done = 0;
+        let (mut parts, mut done) = (vec![bytes], 0);
         // A short write goes on, so that its reason comes out.
         while done < parts[0].len() {
             match self.write_once(parts, done, pos + done as u64, libc::RWF_DSYNC, None).await {
@@ -344,15 +353,15 @@ impl env::File for RealFile {
     async fn read_uncached(&self, pos: u64, len: usize) -> io::Result<Slice> {
         let skip = pos as usize % BLOCK_ALIGN;
         let (mut pages, is_direct) = (Pages::new(skip + len)?, self.is_direct.get());
-        let pacer = Some(self.device.pacer.clone()).filter(|it| it.is_syncing());
+        let pacer = self.pacer();
         let read = move |file: &File| {
-            let _turn = pacer.as_deref().map(|it| it.begin_read(len as u64));
+            let _turn = pacer.as_ref().map(|it| it.wait_for_turn(len as u64));
             if !is_direct {
                 syscalls::evict_range(file, pos - skip as u64, pages.len());
             }
             syscalls::read_blocks(file, &mut pages, pos - skip as u64).map(|read| (pages, read))
         };
-        let _permit = self.device.reads.take().await;
+        let _permit = self.device.reads.take(self.env.now()).await;
         let (pages, read) = self.apart(read).await.map_err(counted)?;
         Ok(Slice::from(pages).part(skip.min(read)..read.min(skip + len)))
     }
@@ -374,10 +383,10 @@ impl env::File for RealFile {
             return;
         }
         let (file, counted) = (self.file.clone(), self.device.prefetches.clone());
-        let pacer = Some(self.device.pacer.clone()).filter(|it| it.is_syncing());
+        let pacer = self.pacer();
         let is_long = range.end - range.start >= LONG_PREFETCH_BYTES;
         match self.env.ring().filter(|_| pacer.is_none()) {
-            _ if is_long && pacer.as_ref().is_some_and(|it| it.reads_directly()) => {}
+            _ if is_long && pacer.as_ref().is_some_and(|it| it.scheduler.reads_directly()) => {}
             Some(ring) => ring.prefetch(file, range, counted),
             None => self.device.threads.spawn(move || {
                 match pacer {
@@ -429,22 +438,19 @@ impl env::File for RealFile {
         len: usize,
         on_miss: impl Fn(u64),
     ) -> io::Result<Slice> {
-        match len >= LONG_READ_BYTES && self.device.pacer.is_syncing() {
-            true => Box::pin(self.read_paced(pos, len, || on_miss(pos))).await,
-            false => self.read_buffered(pos, len, on_miss).await,
+        match (len >= LONG_READ_BYTES).then(|| self.pacer()).flatten() {
+            Some(pacer) => Box::pin(self.read_paced(pacer, pos, len, || on_miss(pos))).await,
+            None => self.read_buffered(pos, len, on_miss).await,
         }
     }
 
     fn begin_direct_read(&self, range: Range<u64>) -> Option<BegunRead> {
-        let (pos, len, pacer) =
-            (range.start, (range.end - range.start) as usize, &self.device.pacer);
-        if !pacer.reads_directly() || !pacer.is_syncing() || syscalls::is_cached(&self.file, &range)
-        {
+        let (pos, len, pacer) = (range.start, (range.end - range.start) as usize, self.pacer()?);
+        if !pacer.scheduler.reads_directly() || syscalls::is_cached(&self.file, &range) {
             return None;
         }
         // It takes no permit, which it would hold until its reader comes. The pool bounds these reads.
-        let (pages, file, pacer) =
-            (ReadBuffer::pooled(paced::blocks(pos, len))?, self.file.clone(), pacer.clone());
+        let (pages, file) = (ReadBuffer::pooled(paced::blocks(pos, len))?, self.file.clone());
         let read = self.device.threads.start(move || {
             let direct = paced::reopen_direct(&file).ok_or(io::ErrorKind::Unsupported)?;
             count_miss(len);
@@ -454,7 +460,7 @@ impl env::File for RealFile {
     }
 
     async fn sync(&self) -> io::Result<()> {
-        self.flush(Some(self.device.flushes.take().await)).await
+        self.flush(Some(self.device.flushes.take(self.env.now()).await)).await
     }
 
     async fn sync_first(&self) -> io::Result<()> {

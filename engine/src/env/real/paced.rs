@@ -1,22 +1,60 @@
-//! Long reads beside a device's syncs, piece by piece as its [`Pacer`] allows. They block their thread.
+//! Long reads beside a device's syncs, piece by piece as its [`IoScheduler`] allows. They block their thread.
 
 use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
+use std::sync::Arc;
+use std::task::Wake;
+use std::thread::Thread;
 
-use super::pacer::Pacer;
-use super::syscalls;
+use super::{since, syscalls};
 use crate::env::read_buffer::ReadBuffer;
 use crate::env::{BLOCK_ALIGN, Slice};
+use crate::iosched::{IoScheduler, ReadTurn};
+use crate::time::Instant;
+
+/// A device's scheduler, for a thread that has no shard's clock.
+#[derive(Default)]
+pub(super) struct Pacer {
+    pub scheduler: Arc<IoScheduler>,
+    /// The zero of the shards' clock.
+    pub origin: Instant,
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+impl Pacer {
+    fn now(&self) -> Instant {
+        since(self.origin)
+    }
+
+    /// Blocks until the next piece of a read may start, which still has `bytes` to go.
+    pub fn wait_for_turn(&self, bytes: u64) -> ReadTurn<'_> {
+        let mut turn = self.scheduler.queue_read(bytes, self.now());
+        let waker = Arc::new(Unpark(std::thread::current())).into();
+        while let Err(until) = turn.try_start(self.now(), &waker) {
+            std::thread::park_timeout(until.since(self.now()));
+        }
+        turn
+    }
+}
 
 /// Brings a range into the page cache.
 pub(super) fn load(file: &File, pacer: &Pacer, mut range: Range<u64>) {
-    while !range.is_empty() {
-        let piece = range.start..range.end.min(range.start + pacer.piece_bytes());
+    while !range.is_empty() && !syscalls::is_cached(file, &range) {
+        let turn = pacer.wait_for_turn(range.end - range.start);
+        let piece = range.start..range.start + turn.bytes();
+        // The time of a cached piece says nothing of the device.
         if !syscalls::is_cached(file, &piece) {
-            let _turn = pacer.begin_read(piece.end - piece.start);
             syscalls::load(file, piece.clone());
+            turn.finish(pacer.now());
         }
         range.start = piece.end;
     }
@@ -29,7 +67,7 @@ pub(super) fn read(
     is_miss: bool,
 ) -> io::Result<Slice> {
     if is_miss {
-        let direct = pacer.reads_directly().then(|| reopen_direct(file)).flatten();
+        let direct = pacer.scheduler.reads_directly().then(|| reopen_direct(file)).flatten();
         if let Some(direct) = direct {
             return read_direct(&direct, pacer, ReadBuffer::new(blocks(pos, len))?, pos, len);
         }
@@ -68,10 +106,11 @@ pub(super) fn read_direct(
     let (first, blocks) = (pos - skip as u64, blocks(pos, len));
     let mut done = 0;
     while done < blocks {
-        let piece = (pacer.piece_bytes() as usize).next_multiple_of(BLOCK_ALIGN).min(blocks - done);
-        let _turn = pacer.begin_read(piece as u64);
+        let turn = pacer.wait_for_turn((blocks - done) as u64);
+        let piece = turn.bytes() as usize;
         let read =
             syscalls::read_blocks(file, &mut pages[done..done + piece], first + done as u64)?;
+        turn.finish(pacer.now());
         done += read;
         if read < piece {
             break;

@@ -19,6 +19,7 @@
 
 mod content;
 mod faults;
+mod queue;
 mod tree;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,13 +31,15 @@ use nix::errno::Errno;
 
 use self::content::Content;
 pub(super) use self::content::SECTOR;
+use self::queue::DeviceQueue;
 use self::tree::Tree;
 use super::random::Random;
 use crate::env::{Entry, Open};
-use crate::time::Timestamp;
+use crate::time::{Instant, Timestamp};
 
 pub(super) use self::faults::Faults;
 pub use self::faults::{Fault, OpKind};
+pub use self::queue::Speed;
 pub(super) use self::tree::FileId;
 
 /// How a node ends.
@@ -188,6 +191,7 @@ pub(super) struct Disk {
     /// The node's wall clock at the last operation.
     wall: Timestamp,
     pub(super) faults: Faults,
+    pub(super) queue: DeviceQueue,
     pub(super) steps: u64,
     pub(super) cut: Option<Cut>,
 }
@@ -204,13 +208,14 @@ impl Disk {
             next_op: 0,
             wall: Timestamp(0),
             faults: Faults::default(),
+            queue: DeviceQueue::default(),
             steps: 0,
             cut: None,
         }
     }
 
     /// Takes an operation; says its number and how long it will take, in nanoseconds.
-    pub(super) fn start(&mut self, op: Op) -> (u64, u64) {
+    pub(super) fn start(&mut self, op: Op, now: Instant) -> (u64, u64) {
         let number = self.next_op;
         self.next_op += 1;
         let (low, high) = op.kind().micros();
@@ -220,8 +225,9 @@ impl Disk {
         let straggles = self.faults.stragglers.is_some_and(|one_in| self.random.chance(1, one_in));
         let tail = if straggles { self.random.between(50, 5_000) } else { tail };
         let slow = if self.faults.spares_op(&op) { 1 } else { self.faults.slow };
+        let queued = self.queue.time_of(&op, now).as_nanos() as u64;
         self.in_flight.insert(number, op);
-        (number, usual * tail * u64::from(slow))
+        (number, usual * tail * u64::from(slow) + queued)
     }
 
     /// Carries out an operation of the page cache.
@@ -306,6 +312,12 @@ impl Disk {
         (self.tree, self.inodes) = (copy.tree.clone(), copy.inodes.clone());
     }
 
+    /// An open file has got one more handle.
+    pub(super) fn reopen(&mut self, file: FileId) -> FileId {
+        self.inodes.get_mut(&file).expect(KEPT).open += 1;
+        file
+    }
+
     /// A handle was dropped.
     pub(super) fn close(&mut self, file: FileId) {
         if let Some(inode) = self.inodes.get_mut(&file) {
@@ -318,6 +330,10 @@ impl Disk {
 
     pub(super) fn evict(&mut self, file: FileId) {
         self.inodes_mut(file).evict();
+    }
+
+    pub(super) fn drop_page_cache(&mut self) {
+        self.inodes.values_mut().for_each(|inode| inode.content.page_out());
     }
 
     pub(super) fn is_evicted(&self, file: FileId, range: &Range<u64>) -> bool {

@@ -13,11 +13,16 @@ use nix::errno::Errno;
 use super::disk::{Done, FileId, Op, SECTOR};
 use super::executor::Group;
 use super::node::{Node, nothing};
-use crate::env::{BLOCK_ALIGN, File, Gone, Open, Piece, Slice, Space};
+use super::{SimEnv, paced};
+use crate::env::{
+    BLOCK_ALIGN, BegunRead, Env, File, Gone, Open, Piece, Queue, Slice, Space, noting_miss,
+};
+use crate::wait::Watch;
 
 /// An open file on a [`super::SimDisk`]. Belongs to one life of its node: after a kill its
 /// operations never complete.
 pub struct SimFile {
+    env: SimEnv,
     node: Node,
     life: Group,
     id: FileId,
@@ -26,8 +31,9 @@ pub struct SimFile {
 }
 
 impl SimFile {
-    pub(super) fn new(node: Node, life: Group, id: FileId, how: Open) -> SimFile {
-        SimFile { node, life, id, how, is_direct: Cell::new(how == Open::Direct) }
+    pub(super) fn new(env: SimEnv, id: FileId, how: Open) -> SimFile {
+        let (node, life) = (env.0.node.clone(), env.0.life);
+        SimFile { env, node, life, id, how, is_direct: Cell::new(how == Open::Direct) }
     }
 
     fn start(&self, op: Op) -> Doing {
@@ -139,6 +145,45 @@ impl File for SimFile {
                 other => unreachable!("a read ended as {other:?}"),
             }
         }
+    }
+
+    async fn read_behind_writes(
+        &self,
+        pos: u64,
+        len: usize,
+        on_miss: impl Fn(u64),
+    ) -> io::Result<Slice> {
+        let range = pos..pos + len as u64;
+        let pacer = paced::pacer(&self.env, len).filter(|_| !self.node.is_cached(self.id, &range));
+        let Some(scheduler) = pacer else {
+            return noting_miss(self.read_at(pos, len), || on_miss(pos)).await;
+        };
+        let read = async {
+            let bytes = paced::read(&self.env, &scheduler, self.id, range.clone()).await?;
+            if scheduler.reads_directly() {
+                return paced::as_direct(&bytes);
+            }
+            self.node.page_in(self.id, &range);
+            Ok(bytes.into())
+        };
+        noting_miss(Box::pin(read), || on_miss(pos)).await
+    }
+
+    fn begin_direct_read(&self, range: Range<u64>) -> Option<BegunRead> {
+        let scheduler = paced::pacer(&self.env, (range.end - range.start) as usize)?;
+        // It may outlive this handle.
+        let own = SimFile::new(self.env.clone(), self.node.reopen(self.life, self.id)?, Open::Read);
+        let (outcome, is_done) = (Rc::new(Cell::new(None)), Watch::new(0));
+        let (its_outcome, its_done) = (outcome.clone(), is_done.clone());
+        self.env.spawn(Queue::Storage, async move {
+            let read = paced::read(&own.env, &scheduler, own.id, range).await;
+            its_outcome.set(Some(read.and_then(|bytes| paced::as_direct(&bytes))));
+            its_done.raise(1);
+        });
+        Some(Box::pin(async move {
+            let _ = is_done.reach(1).await;
+            outcome.take().expect("it is set before the watch rises")
+        }))
     }
 
     async fn read_uncached(&self, pos: u64, len: usize) -> io::Result<Slice> {

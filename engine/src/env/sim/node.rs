@@ -12,7 +12,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::disk::{Arrival, Cut, Disk, DiskCopy, Done, End, Fault, FileId, Op};
+use super::disk::{Arrival, Cut, Disk, DiskCopy, Done, End, Fault, FileId, Op, Speed};
 use super::executor::{Executor, Group};
 use super::file::Slot;
 use super::random::{Random, Stream};
@@ -165,6 +165,11 @@ impl Node {
         }
     }
 
+    /// Counts one more handle of an open file, unless its process has ended.
+    pub(super) fn reopen(&self, life: Group, file: FileId) -> Option<FileId> {
+        (self.0.life.get() == Some(life)).then(|| self.0.disk.borrow_mut().reopen(file))
+    }
+
     pub(super) fn close(&self, life: Group, file: FileId) {
         if self.0.life.get() == Some(life) {
             self.0.disk.borrow_mut().close(file);
@@ -176,7 +181,7 @@ impl Node {
         if self.0.life.get() != Some(life) {
             return;
         }
-        let (number, nanos) = self.0.disk.borrow_mut().start(op);
+        let (number, nanos) = self.0.disk.borrow_mut().start(op, self.0.executor.now());
         let at = self.0.executor.now().after(Duration::from_nanos(nanos));
         let node = self.clone();
         self.0.executor.call_at(life, at, move || node.arrive(number, slot));
@@ -332,6 +337,22 @@ impl SimDisk {
     pub fn set_slow(&self, factor: u32) {
         self.0.note(format_args!("{factor} times slower"));
         self.with(|disk| disk.faults.slow = factor);
+    }
+
+    /// Gives the device a bandwidth and a latency, which come on top of the usual times; `None` takes them away.
+    pub fn set_speed(&self, speed: Option<Speed>) {
+        self.0.note(format_args!("{speed:?}"));
+        self.with(|disk| disk.queue.speed = speed);
+    }
+
+    /// Makes the next read of each byte go to the device.
+    pub fn drop_page_cache(&self) {
+        self.with(Disk::drop_page_cache);
+    }
+
+    /// The bytes that have been written to the device past the page cache.
+    pub fn written_bytes(&self) -> u64 {
+        self.with(|disk| disk.queue.written_bytes)
     }
 
     /// Lets writes to the page cache go on while the device is slow or hangs. Otherwise they wait, as

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use engine::log::ReaderId;
 use engine::time::Instant;
 use replication::Isolation;
 
@@ -41,6 +42,7 @@ pub(super) struct Terms {
     pub isolation: Isolation,
     pub reach: Reach,
     pub names_ids: bool,
+    pub reader: ReaderId,
 }
 
 pub(super) struct View<E: NetEnv> {
@@ -83,6 +85,7 @@ pub(super) struct Slots {
     /// Rises with each request that names all its partitions.
     generation: u64,
     isolation: Isolation,
+    reader: ReaderId,
 }
 
 #[derive(Clone)]
@@ -141,6 +144,7 @@ impl Slots {
             last_fetched_epoch: slot.want.last_fetched_epoch,
             isolation: self.isolation,
             route,
+            reader: self.reader,
         };
         Some(SlotRead::new(at, slot.rank, spec))
     }
@@ -160,7 +164,12 @@ impl<E: NetEnv> View<E> {
         View {
             shard: shard.clone(),
             ready_set: ReadySet::new(shard),
-            slots: Arc::new(Slots { all: Vec::new(), generation: 1, isolation: terms.isolation }),
+            slots: Arc::new(Slots {
+                all: Vec::new(),
+                generation: 1,
+                isolation: terms.isolation,
+                reader: terms.reader,
+            }),
             terms,
             image: shard.metadata.image.borrow().offset(),
             expires_at: shard.env().now().after(RESCAN_EVERY),

@@ -2,6 +2,7 @@
 //! grants (`admission::grants`) from the files. The first read arms its reader's ready set for the
 //! partition's next change.
 
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use engine::env::Piece;
 use engine::histogram::raise;
 use engine::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
+use engine::log::ReaderId;
 use engine::log::{self, Aborted, ReadError, Span};
 use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::time::Instant;
@@ -56,6 +58,8 @@ pub struct ReadSpec {
     pub isolation: Isolation,
     /// The replicas that may serve it.
     pub route: Route,
+    /// The cache keeps the records from `from` on for this reader.
+    pub reader: ReaderId,
 }
 
 /// The replicas that may serve a read (KIP-392).
@@ -68,6 +72,18 @@ pub enum Route {
     /// Also a follower.
     AnyReplica,
 }
+
+/// The id of a consumer in the cache of a log: that of its connection. The ids of followers are their brokers' ids.
+pub(crate) fn reader_at(peer: SocketAddr) -> ReaderId {
+    let host = match peer.ip() {
+        IpAddr::V4(host) => u64::from(host.to_bits()),
+        IpAddr::V6(host) => host.to_bits() as u64,
+    };
+    ReaderId(1 << 63 | host << 16 | u64::from(peer.port()))
+}
+
+/// The id that the reads of all share groups have there.
+pub(crate) const SHARE_READER: ReaderId = ReaderId(1 << 62);
 
 /// Decodes `isolation.level`. Kafka treats every number except 1 as 0.
 pub fn isolation(level: i8) -> Isolation {
@@ -191,6 +207,7 @@ pub(crate) async fn read_cached<E: NetEnv>(
                     continue;
                 }
             };
+            partition.log().expect_reader(spec.reader, spec.from);
             *part = ReadPart::of(&partitions.cx, &partition, spec);
             let mut events = next_events(&partition, spec.isolation);
             if spec.from < partition.log().start() && part.has_more(spec) {

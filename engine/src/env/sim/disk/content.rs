@@ -295,6 +295,11 @@ impl Content {
         self.evicted.iter().any(|page| pages(range).contains(page))
     }
 
+    /// The kernel has dropped all its pages.
+    pub fn page_out(&mut self) {
+        self.evicted = (0..self.live.len.div_ceil(CHUNK)).collect();
+    }
+
     /// The kernel has read `range` from the device.
     pub fn page_in(&mut self, range: &Range<u64>) {
         self.evicted.retain(|page| !pages(range).contains(page));
