@@ -1,10 +1,11 @@
 """Cuts the power under one busy broker, again and again: every record acknowledged with acks=all is there afterwards.
 
-    unshare --mount power_cuts.py ext4|xfs CUTS [moves]      as root, with the Python of `scripts/clients/install python`
+    unshare --mount power_cuts.py ext4|xfs CUTS [moves|routes]   as root, with the Python of `scripts/clients/install python`
 
 The disk has two layers, as in scripts/chaos.d/lab: the broker's file system lies in an image on another one. Shutting
 that one down loses all that the broker's has not flushed. Small batches take the journal, large ones bypass it, and
 some wait only as with acks=1. Segments roll often. With `moves`, partitions move between shards all the time.
+With `routes`, they change between the journal and their segments all the time.
 """
 
 import fcntl
@@ -100,12 +101,14 @@ def read(address: str, topic: str) -> Checksums:
     return found
 
 
-def main(file_system: str, cuts: int, moves: bool) -> None:
+def main(file_system: str, cuts: int, moves: bool, routes: bool) -> None:
     cluster = Cluster(settings={"log.segment.bytes": 2 << 20})
     node, disk, dice = cluster[1], Disk(cluster.home, file_system), random.Random(cuts)
     node.settings["log.dirs"] = disk.mounted / "data"
     if moves:
         node.settings |= {"shards": 3, "shards.placement": "random"}
+    if routes:
+        node.settings["log.journal.routing"] = "random"
     acked: Checksums = {}
     total = 0
     with cluster:
@@ -138,4 +141,4 @@ def main(file_system: str, cuts: int, moves: bool) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], int(sys.argv[2]), sys.argv[3:] == ["moves"])
+    main(sys.argv[1], int(sys.argv[2]), sys.argv[3:] == ["moves"], sys.argv[3:] == ["routes"])

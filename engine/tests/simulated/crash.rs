@@ -157,6 +157,11 @@ fn every_crash_of_a_store_with_deferred_writes_leaves_what_was_promised() {
     each_seed(100, |seed| crash_each(seed, &|seed| World::deferring(seed, None)));
 }
 
+#[test]
+fn every_crash_of_a_log_that_changes_its_route_leaves_what_was_promised() {
+    each_seed(150, |seed| crash_each(seed, &|seed| World::rerouting(seed, None)));
+}
+
 /// A batch bypasses the journal and loses its last sector. The journal replays the next batch into
 /// that sector, which then no longer reads as zeros. Recovery once took that for damage.
 #[test]

@@ -11,6 +11,7 @@ mod owners;
 mod races;
 mod repair;
 mod reserve;
+mod routes;
 mod setbacks;
 mod store;
 mod write_behind;

@@ -115,6 +115,9 @@ impl World {
         if random.chance(1, 3) {
             (options.io_mode, options.journal_bytes) = (engine::store::IoMode::Buffered, 0);
         }
+        if random.chance(1, 2) {
+            options.routing = engine::store::Routing::Random(Duration::from_millis(1));
+        }
         let store = engine::Store::open_with(&env, "/data", options).await.unwrap();
         let shared = store.shared().clone();
         let mut config = random_config(&random);

@@ -34,10 +34,11 @@ fn flushed_during(
         for index in 0..CROWD {
             crowd.push(open(&env, index as i32, of(1, 2), &shared).await);
         }
-        node.disk().set_hang(true);
         crowd.iter().chain(&crowd).for_each(|log| append(log, 1));
-        env.sleep_until(env.now().after(Duration::from_secs(1))).await;
-        node.disk().set_hang(false);
+        // Each joins the line when its segment is written.
+        while node.disk().files().iter().filter(|it| is_written(&node, it)).count() < CROWD {
+            env.sleep_until(env.now().after(Duration::from_micros(100))).await;
+        }
         work(&other, &own).await;
         let flushed = crowd.iter().filter(|log| log.synced().value() == 2).count();
         for log in &crowd {
@@ -46,6 +47,10 @@ fn flushed_during(
         flushed
     });
     flushed.expect("it runs")
+}
+
+fn is_written(node: &engine::env::sim::Node, path: &str) -> bool {
+    path.ends_with(".log") && node.disk().bytes(path.as_ref()).is_some_and(|it| it.contains(&7))
 }
 
 async fn write(log: &Log<SimEnv>, count: u64) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use engine::config::LogConfig;
 use engine::env::sim::{End, Fault, Node, OpKind, Sim, SimEnv};
-use engine::env::{Env, File, Open};
+use engine::env::{Env, Open};
 use engine::ids::Offset;
 use engine::log::{Limit, Log, OpenError};
 use engine::mutants;

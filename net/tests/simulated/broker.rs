@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use coordinator::cluster::ClusterId;
 use engine::env::sim::{End, Fault, Node, Sim, SimEnv};
-use engine::env::{Env, File, Open};
+use engine::env::{Env, Open};
 use engine::wait::Watch;
 use net::broker::log_dirs::{LogDir, LogDirs};
 use net::broker::shard::Options;

@@ -10,7 +10,7 @@ use engine::batch::{BatchBuilder, Codec, NewRecord};
 use engine::env::Env;
 use engine::env::sim::End;
 use engine::ids::{BrokerId, Offset, TopicPartition};
-use engine::log::{Bounds, Log, Shared};
+use engine::log::Log;
 use futures_lite::future;
 use net::env::sim::SimNet;
 use net::replica::VERSION;

@@ -36,7 +36,8 @@ fn is_of(path: &str, src: &str, modules: &[&str]) -> bool {
 fn is_core(path: &str) -> bool {
     const ENGINE: [&str; 8] =
         ["batch", "compaction", "producers", "progress", "epochs", "ids", "time", "config"];
-    const ENGINE_FILES: [&str; 6] = [
+    const ENGINE_FILES: [&str; 7] = [
+        "engine/src/readers.rs",
         "engine/src/journal/frame.rs",
         "engine/src/segment/index.rs",
         "engine/src/env/sim/random.rs",
@@ -60,6 +61,7 @@ fn is_core(path: &str) -> bool {
         || is_of(path, "engine/src/", &ENGINE)
         || is_of(path, "net/src/", &NET)
         || path.starts_with("engine/src/env/sim/disk/")
+        || path.starts_with("engine/src/iosched/")
         || ENGINE_FILES.contains(&path)
         || NET_FILES.contains(&path)
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, batches, check_trusted};
 use engine::config::LogConfig;
 use engine::env::sim::{Cut, End, Node, Side, Sim, SimEnv};
-use engine::env::{Env, File, Open};
+use engine::env::{Env, Open};
 use engine::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use engine::log::recovery::cases::Case;
 use engine::log::{Bounds, Log, OpenError, Prefix, Recovered};

@@ -65,7 +65,11 @@ fn scenario(mutant: Mutant) -> Scenario {
             crash_each(seed, &make).map(drop)
         },
         Mutant::ForgetCut => |seed, mutant| {
-            let make = |seed| World { closes_journal: true, ..World::truncating(seed, mutant) };
+            let make = |seed| {
+                let mut world = World::truncating(seed, mutant);
+                world.closes_journal = true;
+                world
+            };
             crash_each(seed, &make).map(drop)
         },
         Mutant::CutUnsynced | Mutant::KeepCutEpochs => {
@@ -86,9 +90,19 @@ fn mutants_are_caught() {
         let run = scenario(mutant);
         seeds::catch(mutant, |seed, mutant| run(seed, mutant).map_err(|broken| broken.to_string()));
     }
-    for &mutant in StoreMutant::OF_CRASHES {
+    for &wanted in StoreMutant::OF_CRASHES {
+        seeds::catch(wanted, |seed, mutant| {
+            let make = |seed| match wanted {
+                StoreMutant::ForgetUnsynced => World::deferring_replica(seed),
+                _ => World::deferring(seed, None),
+            };
+            let run = || crash_each(seed, &make);
+            mutants::with(mutant, run).map_err(|broken| broken.to_string())
+        });
+    }
+    for &mutant in StoreMutant::OF_ROUTES {
         seeds::catch(mutant, |seed, mutant| {
-            let run = || crash_each(seed, &|seed| World::deferring(seed, None));
+            let run = || crash_each(seed, &|seed| World::rerouting(seed, None));
             mutants::with(mutant, run).map_err(|broken| broken.to_string())
         });
     }

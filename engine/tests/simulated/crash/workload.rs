@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use engine::config::LogConfig;
-use engine::env::sim::{Node, Random, Sim, SimEnv};
+use engine::env::sim::{Node, Random, Sim, SimEnv, Speed};
 use engine::env::{Env, Queue};
 use engine::ids::{LeaderEpoch, Offset};
 use engine::journal::{self};
@@ -17,7 +17,7 @@ use engine::log::recovery::cases::Case;
 use engine::log::{
     AppendError, Bounds, Limit, Log, Mutant, OpenError, Recovered, Shared, WriteBehind,
 };
-use engine::store::IoMode;
+use engine::store::{IoMode, Routing};
 use engine::{Store, StoreError, StoreOptions};
 
 use super::promise::{Broken, Invariant, Kept, Shown, TakingBack, ensure, open};
@@ -103,6 +103,9 @@ impl World {
         store.io_mode = if random.chance(2, 3) { IoMode::Direct } else { IoMode::Buffered };
         store.cache_bytes = [0, 40_000, 1 << 20][random.below(3) as usize];
         store.journal_bytes = random.below(300_000);
+        if random.chance(1, 3) {
+            store.routing = Routing::Random(Duration::from_micros(300));
+        }
         let closes_journal = random.chance(1, 8);
         // Made when a node is set up, not by its logs.
         let env = node.env();
@@ -134,8 +137,27 @@ impl World {
         *journal = journal::Limits { part_bytes: journal.part_bytes, mutant, ..Default::default() };
         *write_behind = WriteBehind { bulk_bytes: write_behind.bulk_bytes, ..Default::default() };
         *io_mode = IoMode::Direct;
+        (world.store.routing, world.closes_journal) = (Routing::Measured, false);
         world.config.segment_bytes *= 3;
         world.config.flush_messages = [1, 1_000][seed as usize % 2];
+        world
+    }
+
+    /// The same for a replica that takes batches back.
+    pub fn deferring_replica(seed: u64) -> World {
+        World { follows: true, ..World::deferring(seed, None) }
+    }
+
+    /// A log that changes between the journal and its segments every few batches, on a disk whose writes queue.
+    pub fn rerouting(seed: u64, mutant: Option<Mutant>) -> World {
+        let mut world = World::deferring(seed, mutant);
+        let random = world.sim.workload(9_000);
+        world.store.routing =
+            Routing::Random(Duration::from_micros([0, 200, 2_000][random.below(3) as usize]));
+        world.store.write_behind.bulk_bytes = 50_000;
+        let (latency, per_request) = (Duration::from_micros(random.below(500)), Duration::ZERO);
+        let speed = Speed { bytes_per_second: random.between(2, 50) << 20, latency, per_request };
+        world.node.disk().set_speed(Some(speed));
         world
     }
 

@@ -8,7 +8,7 @@ use coordinator::cluster::Topic;
 use engine::Store;
 use engine::batch::Header;
 use engine::ids::{Offset, PartitionIndex, TopicPartition};
-use engine::log::{Limit, Log, Shared};
+use engine::log::{Limit, Log};
 use net::broker::log_dirs::partition_dir;
 use net::config::topic::effective;
 

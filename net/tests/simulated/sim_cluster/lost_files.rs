@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use engine::env::Open;
 use engine::env::sim::{End, Node};
-use engine::env::{Env, File, Open};
 use engine::ids::{BrokerId, TopicPartition};
 use net::broker::log_dirs::partition_dir;
 

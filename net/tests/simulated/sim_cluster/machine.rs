@@ -11,9 +11,10 @@ use std::time::Duration;
 use coordinator::cluster::{ClusterId, DirectoryId, Incarnation};
 use coordinator::controller::{Loss, Past};
 use coordinator::group::consumer::Times;
-use engine::env::sim::{DiskCopy, End, Node, Random, SimEnv};
+use engine::env::sim::{DiskCopy, End, Node, Random, SimEnv, Speed};
 use engine::env::{Env, Queue};
 use engine::ids::BrokerId;
+use engine::store::Routing;
 use engine::wait::Watch;
 use net::broker::mesh::Ends;
 use net::broker::shard::{Options, QuorumOptions};
@@ -354,6 +355,19 @@ impl Machine {
         // In one run of four, logs take their open files from each other.
         if numbers.checkpoint_bytes.is_multiple_of(4) {
             options.bounds.written_files_max = 2;
+        }
+        // In one of three, they change between the journal and their segments all the time.
+        if numbers.checkpoint_bytes.is_multiple_of(3) {
+            options.stores.routing = Routing::Random(Duration::from_millis(5));
+        }
+        // In one of five, the disk's writes queue.
+        if numbers.checkpoint_bytes.is_multiple_of(5) {
+            let (latency, per_request) = (Duration::from_micros(300), Duration::ZERO);
+            self.node.disk().set_speed(Some(Speed {
+                bytes_per_second: 20 << 20,
+                latency,
+                per_request,
+            }));
         }
         options.maintain_every = numbers.maintain_every;
         options.retain_every = numbers.maintain_every;

@@ -71,6 +71,9 @@ impl Limits {
         options.journal.batch_bytes_max = random.below(60_000) as usize;
         options.maintain_every = Duration::from_millis(random.between(50, 2_000));
         options.retain_every = options.maintain_every;
+        if self.seed.is_multiple_of(3) {
+            options.stores.routing = engine::store::Routing::Random(Duration::from_millis(5));
+        }
         options.requests_in_flight_max = random.between(2, 6) as usize;
         options.fetch_sessions_max = random.between(1, 4) as usize;
         if random.chance(1, 3) {
