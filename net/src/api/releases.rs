@@ -66,6 +66,9 @@ pub(super) fn of_dir(dir: &LogDir) -> HealthOfDir<'static> {
         scrub_findings: health.scrub_findings.cast_signed(),
         scrub_skipped: health.scrub_skipped.cast_signed(),
         scrubbed_at_ms: health.scrubbed_at.map_or(-1, |it| it.0),
+        busy_percent: health.disk_use.map_or(-1, |it| it.busy_percent.into()),
+        appended_rate: health.disk_use.map_or(0, |it| it.appended_rate.cast_signed()),
+        written_rate: health.disk_use.map_or(0, |it| it.written_rate.cast_signed()),
     }
 }
 

@@ -5,6 +5,7 @@
 //! * `inventory` tells a lost partition from a new one, and `extents` expose an older copy of one.
 //! * `losses` keeps the notes of lost records.
 
+mod disk_use;
 pub(super) mod extents;
 pub(crate) mod files;
 pub(super) mod holdings;

@@ -63,6 +63,8 @@ pub struct DirHealth {
     pub stalled_for: Duration,
     /// The median time of its last probes, which are small synced writes.
     pub probe_time: Option<Duration>,
+    /// The work of its disk in the last seconds.
+    pub disk_use: Option<DiskUse>,
     /// The pass of the scrubber that runs.
     pub scrub: Option<ScrubProgress>,
     /// An operator has asked for a pass, and it has not begun yet.
@@ -75,6 +77,18 @@ pub struct DirHealth {
     pub scrub_skipped: u64,
     /// The bytes that the scrubber has read since the broker's start.
     pub scrubbed_bytes: u64,
+}
+
+/// The work that the logs of a directory have given its disk in the last seconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DiskUse {
+    /// The part of the time in which a write or a flush was in flight.
+    pub busy_percent: u8,
+    /// The bytes of batches per second that leaders and followers have appended.
+    pub appended_rate: u64,
+    /// The bytes per second that were written to segments and to the synced journal.
+    pub written_rate: u64,
 }
 
 /// How far a pass of the scrubber has come.

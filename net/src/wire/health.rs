@@ -274,6 +274,12 @@ message! {
         scrub_skipped: i64,
         /// When the last scrub ended; -1: never.
         scrubbed_at_ms: i64 = -1,
+        /// The part of the last seconds in which its disk had a write or a flush in flight, in percent; -1 if unknown.
+        busy_percent: i32 [0.., tag 0] = -1,
+        /// The bytes of batches per second that were appended in that time.
+        appended_rate: i64 [0.., tag 1],
+        /// The bytes per second that were written to its disk for them.
+        written_rate: i64 [0.., tag 2],
     }
 
     /// A replica with a damaged range.

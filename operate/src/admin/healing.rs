@@ -114,6 +114,12 @@ pub struct DirProgress {
     pub stalled_ms: u64,
     /// The median time of a small synced write, in microseconds.
     pub probe_us: Option<u64>,
+    /// The part of the last seconds in which its disk had a write or a flush in flight; `None` if the broker does not say.
+    pub busy_percent: Option<u64>,
+    /// The bytes of batches per second that leaders and followers have appended in that time.
+    pub appended_rate: u64,
+    /// The bytes per second that were written to segments and to the synced journal.
+    pub written_rate: u64,
     /// Whether a scrub runs, or is about to.
     pub is_scrubbing: bool,
     /// The bytes that this scrub has read.
@@ -150,6 +156,9 @@ impl DirProgress {
             state: dir.state.to_string(),
             stalled_ms: count(dir.stalled_ms),
             probe_us: dir.probe_us.try_into().ok(),
+            busy_percent: dir.busy_percent.try_into().ok(),
+            appended_rate: count(dir.appended_rate),
+            written_rate: count(dir.written_rate),
             is_scrubbing: dir.is_scrubbing,
             scrub_bytes: count(dir.scrub_bytes),
             scrub_total_bytes: count(dir.scrub_total_bytes),

@@ -24,6 +24,7 @@ pub(super) fn list(visit: &mut Visit<'_>) -> Result<Page> {
             section { (summary(&snapshot)) }
             (shards(&healing))
             (directories(dirs))
+            (disk_writes(&healing))
             @if let Some(quorum) = &snapshot.quorum {
                 @let leader = quorum.leader.filter(|_| !is_lost);
                 section {
@@ -127,6 +128,29 @@ fn shards(all: &Each<i32, Healing>) -> Markup {
     };
     let columns = ["Broker", "Active.n", "Load of each", "Moves.n"];
     html! { @if !told.is_empty() { section { h2 { "Shards" } (table(&columns, rows)) } } }
+}
+
+/// A row for each log directory whose broker tells of its writes.
+fn disk_writes(all: &Each<i32, Healing>) -> Markup {
+    let told = all.iter().filter_map(|(id, it)| Some((id, it.as_ref().ok()?)));
+    let dirs = told.flat_map(|(id, it)| it.dirs.iter().map(move |dir| (id, dir)));
+    let dirs = Vec::from_iter(dirs.filter_map(|(id, dir)| Some((id, dir, dir.busy_percent?))));
+    let rows = html! {
+        @for (id, dir, busy) in &dirs { tr {
+            @let per_byte = (dir.appended_rate > 0).then(|| dir.written_rate as f64 / dir.appended_rate as f64);
+            td { (id) }
+            td.wrap { (dir.path) }
+            td { (charts::meter(*busy, 100, "")) (busy) "%" }
+            td.n.wide { (units::bytes(dir.appended_rate)) "/s" }
+            td.n { (units::bytes(dir.written_rate)) "/s" }
+            td.n { (known(per_byte.map(|it| format!("{it:.2}")))) }
+        } }
+    };
+    let columns =
+        ["Broker", "Directory", "Busy", "Appended.n.wide", "Written.n", "Written per byte.n"];
+    html! {
+        @if !dirs.is_empty() { section { h2 { "Disk writes" small { "last 10 s" } } (table(&columns, rows)) } }
+    }
 }
 
 fn fullness(dir: &LogDir) -> Markup {

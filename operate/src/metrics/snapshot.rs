@@ -10,6 +10,7 @@ use coordinator::quorum::Status;
 use engine::env::real::DEVICES;
 use engine::histogram::Counted;
 use engine::ids::BrokerId;
+use engine::iosched::Totals;
 use net::metrics::health::DirHealth;
 use net::metrics::survey::Survey;
 use net::metrics::{Metrics, Stage};
@@ -69,6 +70,7 @@ pub struct Dir {
     /// Usable and total bytes.
     pub space: Option<(u64, u64)>,
     pub health: DirHealth,
+    pub totals: Totals,
 }
 
 /// A broker's bucket, and the tiered partitions that it leads.
@@ -199,6 +201,7 @@ impl Snapshot {
             has_failed: dir.has_failed(),
             space: if dir.has_failed() { None } else { system::space(&dir.path) },
             health: dir.health().clone(),
+            totals: dir.disk_totals(),
         });
         let mut flushes = Counted::default();
         DEVICES.flushes.lock().unwrap_or_else(PoisonError::into_inner).add_to(&mut flushes);

@@ -55,6 +55,7 @@ fn the_largest_page_fits_in_a_mebibyte() {
             ..GroupLag::default()
         }));
         let dir = |n| Dir {
+            totals: Default::default(),
             path: format!("{n:64}"),
             has_failed: false,
             health: Default::default(),

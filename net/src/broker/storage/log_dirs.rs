@@ -21,6 +21,7 @@ use engine::config::LogConfig;
 use engine::env::{Env, Space, Trouble, patiently};
 use engine::histogram::Histogram;
 use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
+use engine::iosched::Totals;
 use engine::journal::Journal;
 use engine::log::moving::{has_mark, unfinished};
 use engine::log::recovery::Expected;
@@ -83,6 +84,11 @@ impl LogDir {
             journals: Mutex::default(),
             listing: Mutex::default(),
         }
+    }
+
+    /// The work that its logs have given its disk since the start.
+    pub fn disk_totals(&self) -> Totals {
+        self.volume.scheduler().totals()
     }
 
     /// Its progress and that of its scrubber. No request takes this lock on its way to a log.

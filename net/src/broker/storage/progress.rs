@@ -19,6 +19,7 @@ use engine::env::{Env, File, Open, Trouble};
 use engine::time::Instant;
 use futures_lite::future;
 
+use super::disk_use::Samples;
 use crate::broker::log_dirs::LogDir;
 
 /// The probe's file in a log directory.
@@ -118,7 +119,7 @@ pub(crate) async fn watch<E: Env>(
     tell: impl Fn(DirState),
 ) -> Option<String> {
     let (mut progress, mut file) = (Progress::new(timeout), None);
-    let (mut failures, mut why) = (0, None);
+    let (mut failures, mut why, mut samples) = (0, None, Samples::default());
     while !dir.has_failed() && why.is_none() {
         let (begun, mut writes) = (env.now(), dir.journal_writes());
         let mut probing = pin!(probe(env, dir, &mut file));
@@ -139,6 +140,7 @@ pub(crate) async fn watch<E: Env>(
                 progress.state = DirState::Healthy;
             }
             publish(dir, &progress);
+            dir.health().disk_use = samples.add(env.now(), dir.disk_totals());
             tell(progress.state);
             if let Some(probed) = probed {
                 break probed.written;
@@ -160,7 +162,7 @@ pub(crate) async fn watch<E: Env>(
         }
     }
     let mut health = dir.health();
-    (health.state, health.stalled_for, health.probe_time) = Default::default();
+    (health.state, health.stalled_for, health.probe_time, health.disk_use) = Default::default();
     why
 }
 

@@ -62,6 +62,50 @@ pub const STORAGE: &[Metric] = &[
         ..PLAIN
     },
     Metric {
+        name: "ringbolt_log_dir_busy_seconds_total",
+        labels: &["dir"],
+        help: "Time in which a log directory had a write or a flush in flight. A disk that serves several at once may still have room at 100 %.",
+        read: |node, out| {
+            out.each(node.dirs.iter().map(|it| (&it.path, it.totals.busy.as_secs_f64())))
+        },
+        panels: &[Graph("Disks, busy", "percentunit", "max by (instance, dir) (rate(@{}[]))")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_log_dir_appended_bytes_total",
+        labels: &["dir"],
+        help: "Bytes of the batches that leaders and followers have appended in a log directory.",
+        read: |node, out| out.each(node.dirs.iter().map(|it| (&it.path, it.totals.appended_bytes))),
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_log_dir_written_bytes_total",
+        labels: &["dir", "to"],
+        help: "Bytes that were written to the disk for those batches, to `segments` or to the synced `journal`. The file system adds its own metadata.",
+        read: |node, out| {
+            for dir in &node.dirs {
+                out.put(&[&dir.path, "segments"], dir.totals.segment_bytes);
+                out.put(&[&dir.path, "journal"], dir.totals.journal_bytes);
+            }
+        },
+        panels: &[
+            Graph("Disks, written", "Bps", "sum by (instance, dir, to) (rate(@{}[]))"),
+            Graph(
+                "Disks, bytes written per byte appended",
+                "none",
+                "sum by (instance, dir) (rate(@{}[])) / (sum by (instance, dir) (rate(ringbolt_log_dir_appended_bytes_total{}[])) > 0)",
+            ),
+        ],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_log_dir_buffered_bytes_total",
+        labels: &["dir"],
+        help: "Bytes that the buffered journal has put into the page cache, for acks=1 and unsynced topics. The kernel writes those that stay there for long.",
+        read: |node, out| out.each(node.dirs.iter().map(|it| (&it.path, it.totals.buffered_bytes))),
+        ..PLAIN
+    },
+    Metric {
         name: "ringbolt_topic_size_bytes",
         labels: &["topic"],
         help: "Bytes of a topic's open replicas on this broker.",
@@ -93,7 +137,7 @@ pub const STORAGE: &[Metric] = &[
     },
     Metric {
         name: "ringbolt_cache_size_bytes",
-        help: "Memory that holds the newest batches. It grows with the load, up to log.cache.bytes.",
+        help: "Memory that holds the newest batches. It grows while readers lag behind, up to log.cache.bytes.",
         read: |node, out| out.one(node.metrics.stores(|it| &it.cache)),
         panels: &[Graph("Cache size", "bytes", "sum by (instance) (@{})")],
         ..PLAIN
