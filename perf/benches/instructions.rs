@@ -17,7 +17,7 @@ use engine::epochs::Epochs;
 use engine::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
 };
-use engine::log::{Appended, Bounds, Log, Shared};
+use engine::log::{Appended, Log};
 use engine::time::{Instant, Timestamp};
 use gungraun::{library_benchmark, library_benchmark_group, main};
 use net::wire::fetch::{self, FetchRequest, FetchResponse};

@@ -16,6 +16,7 @@ use tempfile::TempDir;
 use crate::access::{self, Access};
 use crate::error::{PerfError, system};
 use crate::machine;
+use crate::model_disk::{Model, ModelDisk};
 use crate::topic::owned;
 
 /// How long a broker may take to accept connections, or to end.
@@ -32,7 +33,7 @@ pub const CLIENT_ID: &str = "ringbolt-perf";
 #[derive(clap::Args, Debug, Clone, Default)]
 pub struct BrokerArgs {
     /// Measure the running broker at this address [default: start one]
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "model_disk")]
     pub bootstrap: Option<String>,
     /// A Kafka client's properties for that broker: bootstrap.servers, security.protocol, ssl.*, sasl.*
     /// [default with --bootstrap: $RINGBOLT_COMMAND_CONFIG]
@@ -54,6 +55,9 @@ pub struct OwnArgs {
     /// Where to create the data directory [default: the temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
+    /// Put the broker on a model disk, such as 100MB,1ms or 50MB,5ms,xfs; needs root, nbdkit and nbdfuse
+    #[arg(long, value_name = "SPEED,LATENCY[,xfs]")]
+    pub model_disk: Option<Model>,
     /// Shards of the broker [default: its own choice]
     #[arg(long, value_name = "N")]
     pub shards: Option<usize>,
@@ -63,7 +67,11 @@ pub struct OwnArgs {
 }
 
 /// A directory on a disk, removed at the end.
-pub struct DataDir(TempDir);
+pub struct DataDir {
+    dir: TempDir,
+    /// It is dropped after the directory on it.
+    _disk: Option<ModelDisk>,
+}
 
 impl DataDir {
     /// Creates the directory in `parent`. The default is the temporary directory, or `/var/tmp` if that
@@ -76,17 +84,26 @@ impl DataDir {
             None => "/var/tmp".into(),
         };
         let made = tempfile::Builder::new().prefix("ringbolt-perf-").tempdir_in(&parent);
-        made.map(DataDir).map_err(system(format!("a directory in {}", parent.display())))
+        let dir = made.map_err(system(format!("a directory in {}", parent.display())))?;
+        Ok(DataDir { dir, _disk: None })
+    }
+
+    /// Creates the directory on a new disk of this `model`, whose image lies in `parent`. Without a model it lies there itself.
+    pub fn on(model: Option<Model>, parent: Option<&Path>) -> Result<DataDir, PerfError> {
+        let outer = DataDir::new(parent)?;
+        let Some(model) = model else { return Ok(outer) };
+        let disk = ModelDisk::mount(outer.dir, model)?;
+        Ok(DataDir { dir: DataDir::new(Some(disk.path()))?.dir, _disk: Some(disk) })
     }
 
     /// Where it is.
     pub fn path(&self) -> &Path {
-        self.0.path()
+        self.dir.path()
     }
 
     /// Leaves it there at the end.
     pub fn keep(&mut self) {
-        self.0.disable_cleanup(true);
+        self.dir.disable_cleanup(true);
     }
 }
 
@@ -163,7 +180,7 @@ pub struct Broker {
 impl Launcher {
     /// Finds the binary and makes the data directory.
     pub fn new(args: &OwnArgs) -> Result<Launcher, PerfError> {
-        let data = DataDir::new(args.data.as_deref())?;
+        let data = DataDir::on(args.model_disk, args.data.as_deref())?;
         Ok(Launcher {
             binary: binary(args.broker.as_deref())?,
             args: args.clone(),

@@ -43,6 +43,7 @@ mod loopback;
 mod machine;
 mod manual;
 mod matrix;
+mod model_disk;
 mod page;
 mod produce;
 mod raw;

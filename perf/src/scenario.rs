@@ -111,6 +111,7 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         data: args.nodes.data.clone(),
         config: Some(config.path().to_owned()),
         shards: None,
+        model_disk: None,
     };
     if !one.is_empty() {
         felt.extend(single::run(args, &own, &one)?);

@@ -19,6 +19,7 @@ use crate::broker::{DataDir, connect, free_ports};
 use crate::device::Device;
 use crate::error::{PerfError, system};
 use crate::machine;
+use crate::model_disk::Model;
 use crate::summary::Spread;
 use crate::topic::{self, Topic};
 
@@ -92,6 +93,9 @@ pub struct Ways {
     /// Where to create the data directories [default: the temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
+    /// Put each system that is started here on a model disk, such as 100MB,1ms or 50MB,5ms,xfs; needs root, nbdkit and nbdfuse
+    #[arg(long, value_name = "SPEED,LATENCY[,xfs]")]
+    pub model_disk: Option<Model>,
     /// Gives each node a further listener, with TLS and this key store.
     #[arg(skip)]
     pub key_store: Option<KeyStore>,
@@ -194,7 +198,7 @@ impl System {
             Wanted::Variant(variant) => variant.nodes.unwrap_or(nodes),
             _ => nodes,
         };
-        let data = DataDir::new(ways.data.as_deref())?;
+        let data = DataDir::on(ways.model_disk, ways.data.as_deref())?;
         let dir = data.path();
         let ports = free_ports(5 * nodes)?;
         let ports: Vec<&[u16]> = ports.chunks(5).collect();
@@ -253,6 +257,7 @@ impl System {
             1 => prepared.about,
             nodes => format!("{nodes} nodes of {}", prepared.about),
         };
+        let about = ways.model_disk.map_or(about.clone(), |model| format!("{about}, on {model}"));
         let pids = processes.iter().map(|node| node.child.id()).collect();
         let (nodes, data) = (processes, Some(data));
         let deletes_promptly = !matches!(wanted, Wanted::Line { .. });

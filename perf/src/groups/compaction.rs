@@ -10,7 +10,7 @@ use engine::config::LogConfig;
 use engine::env::Env;
 use engine::env::real::{self, RealEnv, Runtime};
 use engine::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
-use engine::log::{Bounds, Cleaner, Compacted, Log, Shared};
+use engine::log::{Cleaner, Compacted, Log};
 
 use super::{PerfError, Report};
 use crate::report::verdict;
