@@ -63,11 +63,13 @@ pub(crate) struct Cache<E: Env> {
     traffic: Cell<Option<u64>>,
 }
 
+/// A segment with a run in a slab, and the readers of its log.
+type Occupant<E> = (Weak<Segment<E>>, Rc<RefCell<Readers>>);
+
 struct Slab<E: Env> {
     arena: Arena,
     state: Rc<SlabState>,
-    /// The segments with a run in it, each with the readers of its log.
-    segments: Vec<(Weak<Segment<E>>, Rc<RefCell<Readers>>)>,
+    segments: Vec<Occupant<E>>,
 }
 
 impl<E: Env> Slab<E> {

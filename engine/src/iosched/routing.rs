@@ -11,7 +11,7 @@
 //! 3. That lasts while it beats the baseline. The queue plays no part in this, because writing once empties it.
 //! 4. If it loses, the next trial waits, and longer after each loss.
 //! 5. A stall or another program may have lowered the baseline. So it expires, and the journal is measured again. That
-//!    happens less often each time that the result is the same.
+//!    happens less often each time that the result is the same, and at once if the device turns out to be much faster.
 
 use std::time::Duration;
 
@@ -104,6 +104,11 @@ impl Speed {
         ] {
             *mean += (sample - *mean) * weight;
         }
+    }
+
+    /// The bytes per second that the device writes if the kernel writes all of the buffered journal, too.
+    fn device_max(&self) -> f64 {
+        self.device * (1.0 + self.buffered)
     }
 
     /// The goodput divided by the time that a batch waits, which is the backlog divided by the goodput.
@@ -226,7 +231,8 @@ impl Router {
             self.backoff = if is_lost { BACKOFF[1].min(self.backoff * GROWTH) } else { BACKOFF[0] };
             return None;
         }
-        if now >= trial.expires_at {
+        let is_refuted = !is_brief && speed.device > trial.baseline.device_max() * AGREES_WITHIN;
+        if now >= trial.expires_at || is_refuted {
             (self.lost, self.backoff) = (None, BACKOFF[0]);
             self.expired = Some(trial.baseline.device);
             return None;
