@@ -294,8 +294,11 @@ fn network_mutants_are_caught() {
         (RefusalIsDeath, "CutOffLeaderResigns"),
         (ResignedLeaderHolds, "CutOffLeaderResigns"),
     ] {
-        let how = seeds::catch(mutant, run);
-        assert!(how.starts_with(invariant), "{how}");
+        // A seed counts only if the mutant breaks this promise first.
+        seeds::catch(mutant, |seed, mutant| match run(seed, mutant) {
+            Err(how) if mutant.is_some() && !how.starts_with(invariant) => Ok(()),
+            outcome => outcome.map(drop),
+        });
     }
 }
 

@@ -93,7 +93,7 @@ pub const STORAGE: &[Metric] = &[
             Graph(
                 "Disks, bytes written per byte appended",
                 "none",
-                "sum by (instance, dir) (rate(@{}[])) / (sum by (instance, dir) (rate(ringbolt_log_dir_appended_bytes_total{}[])) > 0)",
+                "sum by (instance, dir) (rate(@{}[])) / sum by (instance, dir) (rate(ringbolt_log_dir_appended_bytes_total{}[]))",
             ),
         ],
         ..PLAIN
