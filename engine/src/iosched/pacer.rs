@@ -2,10 +2,10 @@
 //! order, a sync that arrives behind megabytes of reads waits for all of them. On one that serves them side by side, it
 //! waits for none.
 //!
-//! So a long read is cut into *pieces*, and the pieces in flight share a *window* of bytes. The window is as large as the
-//! syncs bear it. While it is small, a piece also waits for the syncs in flight. A sync never waits here.
+//! So a long read is cut into *pieces*. They run side by side as long as they leave the time of a sync nearly as it is.
+//! Otherwise one runs at a time, after the syncs in flight, and it is as long as the syncs bear it. A sync never waits here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -16,39 +16,39 @@ mod tests;
 
 /// A device counts as syncing for so long after a sync that has followed another within this time.
 const SYNCING_FOR: Duration = Duration::from_millis(100);
-/// The smallest and the largest window.
-const WINDOW_BYTES_MIN: u64 = 256 << 10;
-const WINDOW_BYTES_MAX: u64 = 64 << 20;
-/// The longest piece. With a larger window than this, reads delay the syncs so little that no piece waits for one.
+/// The shortest and the longest piece.
+const PIECE_BYTES_MIN: u64 = 256 << 10;
 const PIECE_BYTES_MAX: u64 = 4 << 20;
-/// The window changes by a 16th with a sync. Each further step in one direction doubles that, so many times at most.
-const DOUBLINGS_MAX: u32 = 4;
-/// Half of the syncs that begin beside a piece may take this much longer than twice the time of a calm one.
+/// Half of the syncs that begin beside a lone piece may take this much longer than twice the time of a calm one.
 const SLACK: Duration = Duration::from_micros(200);
+/// The most pieces in flight.
+const DEPTH_MAX: f64 = 64.0;
+/// A sync that takes at most so many times as long as a calm one has not been delayed. The depth grows by as much with it.
+const UNDELAYED: f64 = 1.25;
 /// From this speed on, in bytes per µs, a device needs no read-ahead, and can serve a second reader itself.
 const FAST_SPEED_MIN: u64 = 1_000;
 /// A piece waits at most so long for those before it, which may hang on a bad block, and as long for the syncs.
 const WAIT_MAX: Duration = Duration::from_millis(100);
+/// A median is of so many samples. It has to follow a device whose latency changes.
+const MEDIAN_SAMPLES: usize = 15;
 
 /// The syncs and the long reads of one device.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Pacer {
     syncs: u64,
     syncing_until: Instant,
     /// The end of the last sync.
     synced_at: Option<Instant>,
-    /// The running median of the syncs that began without a piece in flight, in nanoseconds.
-    calm_nanos: u64,
-    window_bytes: u64,
-    /// Whether the last sync beside a piece was borne, and how often the window's step has doubled since. Until the first
-    /// sync that is not borne, each one doubles the window.
-    streak: Option<(bool, u32)>,
-    /// A piece has delayed a sync.
-    has_delayed: bool,
-    /// The running median of the pieces' speeds, in bytes per µs.
-    speed: u64,
-    /// The bytes of the pieces in flight.
-    reading_bytes: u64,
+    /// The times of the syncs that began without a piece in flight, in nanoseconds.
+    calm_nanos: Median,
+    /// The length of a piece that runs alone.
+    piece_bytes: u64,
+    /// So many pieces may be in flight.
+    depth: f64,
+    /// The pieces' speeds, in bytes per µs.
+    speed: Median,
+    /// The pieces in flight.
+    reading: u32,
     /// The tickets of the pieces that wait. They start in this order.
     waiting: BTreeSet<u64>,
     tickets: u64,
@@ -64,7 +64,7 @@ pub(super) struct Piece {
 
 #[derive(Clone, Copy, Debug)]
 enum Stage {
-    /// It waits for room in the window until this time.
+    /// It waits for those before it until this time.
     Queued(Instant),
     /// It waits for the syncs until this time.
     Yielding(Instant),
@@ -82,11 +82,28 @@ impl Piece {
     }
 }
 
+impl Default for Pacer {
+    fn default() -> Pacer {
+        Pacer {
+            syncs: 0,
+            syncing_until: Instant::ZERO,
+            synced_at: None,
+            calm_nanos: Median::default(),
+            piece_bytes: PIECE_BYTES_MIN,
+            depth: DEPTH_MAX,
+            speed: Median::default(),
+            reading: 0,
+            waiting: BTreeSet::new(),
+            tickets: 0,
+        }
+    }
+}
+
 impl Pacer {
     /// Counts a sync, and returns whether it begins beside a piece.
     pub fn begin_sync(&mut self) -> bool {
         self.syncs += 1;
-        self.reading_bytes > 0
+        self.reading > 0
     }
 
     pub fn end_sync(&mut self, during: Range<Instant>, was_beside_read: bool) {
@@ -98,22 +115,25 @@ impl Pacer {
         self.synced_at = Some(during.end);
         let nanos = during.end.since(during.start).as_nanos() as u64;
         match was_beside_read {
-            true => self.resize(nanos <= 2 * self.calm_nanos + SLACK.as_nanos() as u64),
-            false => self.calm_nanos = towards(self.calm_nanos, nanos),
+            true => self.adapt(nanos),
+            false => self.calm_nanos.add(nanos),
         }
     }
 
-    fn resize(&mut self, is_borne: bool) {
-        let (was_borne, doublings) = self.streak.unwrap_or((true, DOUBLINGS_MAX));
-        let doublings = if was_borne == is_borne { DOUBLINGS_MAX.min(doublings + 1) } else { 0 };
-        self.streak = Some((is_borne, doublings));
-        self.has_delayed |= !is_borne;
-        let bytes = stepped(self.window_bytes(), is_borne, 16 >> doublings);
-        self.window_bytes = bytes.min(WINDOW_BYTES_MAX);
+    /// Learns from the time of a sync that began beside a piece.
+    fn adapt(&mut self, nanos: u64) {
+        let calm = self.calm_nanos.get();
+        let is_borne = nanos <= 2 * calm + SLACK.as_nanos() as u64;
+        // Equal steps in both directions settle where half of the syncs are borne, whatever the outliers are.
+        let bytes = if is_borne { self.piece_bytes * 17 / 16 } else { self.piece_bytes * 16 / 17 };
+        self.piece_bytes = bytes.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
+        let spare = UNDELAYED * calm as f64 / nanos.max(1) as f64;
+        let factor = if spare >= 1.0 { UNDELAYED } else { spare };
+        self.depth = (self.depth * factor).clamp(1.0, DEPTH_MAX);
     }
 
-    fn window_bytes(&self) -> u64 {
-        self.window_bytes.max(WINDOW_BYTES_MIN)
+    fn is_serial(&self) -> bool {
+        self.depth < 2.0
     }
 
     pub fn has_syncs(&self) -> bool {
@@ -127,7 +147,7 @@ impl Pacer {
 
     /// Whether the device is so fast that the upkeep of the page cache would take more time than all else in a read.
     pub fn is_fast(&self) -> bool {
-        self.speed >= FAST_SPEED_MIN
+        self.speed.get() >= FAST_SPEED_MIN
     }
 
     /// The ticket of the piece that starts next.
@@ -137,7 +157,7 @@ impl Pacer {
 
     /// Queues the next piece of a read that still has `bytes` to go.
     pub fn queue(&mut self, bytes: u64, now: Instant) -> Piece {
-        let longest = self.window_bytes().min(PIECE_BYTES_MAX);
+        let longest = if self.is_serial() { self.piece_bytes } else { PIECE_BYTES_MAX };
         let bytes = bytes.min(longest.next_multiple_of(crate::env::BLOCK_ALIGN as u64));
         self.tickets += 1;
         self.waiting.insert(self.tickets);
@@ -148,21 +168,19 @@ impl Pacer {
     /// consumer must be able to keep up with producers that saturate the device.
     pub fn try_start(&mut self, piece: &mut Piece, now: Instant) -> Result<(), Instant> {
         if let Stage::Queued(until) = piece.stage {
-            let fits =
-                self.reading_bytes == 0 || self.reading_bytes + piece.bytes <= self.window_bytes();
+            let fits = self.reading < self.depth as u32;
             if now < until && !(fits && self.next_ticket() == Some(piece.ticket)) {
                 return Err(until);
             }
-            let patience = Duration::from_nanos(2 * self.calm_nanos).min(WAIT_MAX);
+            let patience = Duration::from_nanos(2 * self.calm_nanos.get()).min(WAIT_MAX);
             piece.stage = Stage::Yielding(now.after(patience));
         }
         let Stage::Yielding(until) = piece.stage else { panic!("a piece starts once") };
-        let delays_syncs = self.has_delayed && self.window_bytes() <= PIECE_BYTES_MAX;
-        if now < until && self.has_syncs() && delays_syncs {
+        if now < until && self.has_syncs() && self.is_serial() {
             return Err(until);
         }
         self.waiting.remove(&piece.ticket);
-        self.reading_bytes += piece.bytes;
+        self.reading += 1;
         piece.stage = Stage::Reading(now);
         Ok(())
     }
@@ -171,22 +189,29 @@ impl Pacer {
     pub fn end(&mut self, piece: &Piece, read: Option<Instant>) {
         self.waiting.remove(&piece.ticket);
         let Stage::Reading(since) = piece.stage else { return };
-        self.reading_bytes -= piece.bytes;
+        self.reading -= 1;
         // The time of a shorter piece is mostly the device's latency.
-        if let Some(read) = read.filter(|_| piece.bytes >= WINDOW_BYTES_MIN) {
+        if let Some(read) = read.filter(|_| piece.bytes >= PIECE_BYTES_MIN) {
             let micros = read.since(since).as_micros() as u64;
-            self.speed = towards(self.speed, piece.bytes / micros.max(1));
+            self.speed.add(piece.bytes / micros.max(1));
         }
     }
 }
 
-/// One step up by the given `part` of a value, or as far down. A value that steps towards each sample settles at their
-/// median, whatever the outliers are.
-fn stepped(value: u64, is_up: bool, part: u64) -> u64 {
-    if is_up { value + value / part + 1 } else { value - value / (part + 1) }
-}
+/// The median of the last samples, and 0 before the first.
+#[derive(Debug, Default)]
+struct Median(VecDeque<u64>);
 
-/// The next value of a running median, which is 0 before its first sample.
-fn towards(median: u64, sample: u64) -> u64 {
-    if median == 0 { sample } else { stepped(median, sample > median, 16) }
+impl Median {
+    fn add(&mut self, sample: u64) {
+        self.0.truncate(MEDIAN_SAMPLES - 1);
+        self.0.push_front(sample);
+    }
+
+    fn get(&self) -> u64 {
+        let mut samples = [0; MEDIAN_SAMPLES];
+        samples.iter_mut().zip(&self.0).for_each(|(copy, sample)| *copy = *sample);
+        let count = self.0.len().max(1);
+        *samples[..count].select_nth_unstable(count / 2).1
+    }
 }

@@ -21,57 +21,86 @@ fn sync(pacer: &mut Pacer, micros: u64) {
     pacer.end_sync(at(0)..at(micros), is_beside_read);
 }
 
-/// A pacer after `rounds` syncs of `calm` µs, each beside a full window. The device serves its requests in order, at
-/// `bytes_per_micro`.
-fn settled(calm: u64, bytes_per_micro: u64, rounds: u64) -> Pacer {
-    let mut pacer = Pacer::default();
-    for round in 0..rounds {
+/// Runs `rounds` syncs of `calm` µs, each beside as many pieces of the reads of `read_bytes` as may start. The device serves
+/// its requests in order, at `bytes_per_micro`. Returns the median time of those syncs.
+fn run(
+    pacer: &mut Pacer,
+    (calm, bytes_per_micro): (u64, u64),
+    read_bytes: u64,
+    rounds: u64,
+) -> u64 {
+    let round = |round: u64| {
         let stall = if round % 50 == 49 { 100_000 } else { 0 };
-        sync(&mut pacer, calm + stall);
-        let behind = pacer.window_bytes() * (round * 7 % 10) / 9 / bytes_per_micro;
-        let piece = start(&mut pacer, 1, at(0)).unwrap();
-        sync(&mut pacer, calm + stall + behind);
-        pacer.end(&piece, None);
-    }
-    pacer
+        sync(pacer, calm + stall);
+        let pieces = Vec::from_iter(std::iter::from_fn(|| start(pacer, read_bytes, at(0))));
+        let bytes = pieces.iter().map(Piece::bytes).sum::<u64>();
+        let micros = calm + stall + bytes * (round * 7 % 10) / 9 / bytes_per_micro;
+        sync(pacer, micros);
+        pieces.iter().for_each(|piece| pacer.end(piece, None));
+        micros
+    };
+    let mut times = Vec::from_iter((0..rounds).map(round));
+    *times.select_nth_unstable(rounds as usize / 2).1
+}
+
+/// A pacer that lets one piece run at a time.
+fn serial() -> Pacer {
+    Pacer { depth: 1.0, ..Pacer::default() }
 }
 
 #[test]
-fn the_window_is_as_large_as_the_syncs_bear() {
-    // The median sync waits for half of it.
-    for (calm, speed) in [(300, 1_000), (8_000, 100)] {
-        let borne = 2 * (calm + SLACK.as_micros() as u64) * speed;
-        let window = settled(calm, speed, 2_000).window_bytes();
-        assert!((borne * 2 / 3..borne * 3 / 2).contains(&window), "{calm}: {window}");
+fn reads_take_as_much_as_the_syncs_bear() {
+    for (calm, speed) in [(300, 1_000), (150, 3_000), (8_000, 100)] {
+        let borne = 2 * calm + SLACK.as_micros() as u64;
+        let median = run(&mut Pacer::default(), (calm, speed), 8 << 20, 2_000);
+        assert!((borne * 4 / 5..borne * 5 / 4).contains(&median), "{calm}: {median}");
     }
-    assert!(settled(20, 50, 2_000).window_bytes() < WINDOW_BYTES_MIN * 5 / 4);
+    let mut slow = Pacer::default();
+    run(&mut slow, (20, 50), 8 << 20, 2_000);
+    assert!(slow.is_serial() && slow.piece_bytes < PIECE_BYTES_MIN * 5 / 4);
 }
 
 #[test]
-fn reads_that_delay_no_sync_soon_run_side_by_side() {
-    let mut pacer = settled(50_000, u64::MAX, 7);
-    pacer.begin_sync();
-    let started = std::iter::from_fn(|| start(&mut pacer, 1 << 20, at(0)));
-    assert!(started.count() >= 32);
+fn short_reads_that_delay_syncs_run_one_at_a_time() {
+    // The syncs would bear two of them.
+    let median = run(&mut Pacer::default(), (150, 3_000), 1 << 20, 2_000);
+    assert!(median <= 150 + (1 << 20) / 3_000 * 2 / 3, "{median}");
+}
+
+#[test]
+fn reads_that_delay_no_sync_run_side_by_side() {
+    let side_by_side = |mut pacer: Pacer| {
+        pacer.begin_sync();
+        std::iter::from_fn(|| start(&mut pacer, 1 << 20, at(0))).count()
+    };
+    assert!(side_by_side(Pacer::default()) >= 32);
+    let mut pacer = serial();
+    run(&mut pacer, (50_000, u64::MAX), 1 << 20, 16);
+    assert!(side_by_side(pacer) >= 32);
+    // The device has become slower for all requests.
+    let mut pacer = Pacer::default();
+    run(&mut pacer, (1_000, u64::MAX), 1 << 20, 40);
+    run(&mut pacer, (50_000, u64::MAX), 1 << 20, 24);
+    assert!(side_by_side(pacer) >= 32);
 }
 
 #[test]
 fn a_sync_beside_any_piece_is_not_calm() {
-    let mut pacer = settled(1_000, u64::MAX, 12);
+    let mut pacer = Pacer::default();
+    sync(&mut pacer, 1_000);
     let [first, _second] = [(); 2].map(|()| start(&mut pacer, 1, at(0)).unwrap());
     pacer.end(&first, None);
-    let calm = pacer.calm_nanos;
     (0..100).for_each(|_| sync(&mut pacer, 9_000));
-    assert_eq!((pacer.calm_nanos, pacer.window_bytes()), (calm, WINDOW_BYTES_MIN));
+    assert!(pacer.is_serial() && pacer.calm_nanos.get() == 1_000_000);
 }
 
 #[test]
 fn pieces_start_in_order_and_after_the_sync_in_flight() {
-    let mut pacer = Pacer { has_delayed: true, ..Pacer::default() };
+    let mut pacer = serial();
     sync(&mut pacer, 1_000);
     let is_beside_read = pacer.begin_sync();
     let [mut first, mut second] = [(); 2].map(|()| pacer.queue(1 << 20, at(0)));
-    assert_eq!(first.bytes(), WINDOW_BYTES_MIN);
+    assert_eq!(first.bytes(), PIECE_BYTES_MIN);
     assert_eq!(pacer.try_start(&mut first, at(0)), Err(at(2_000)));
     pacer.end_sync(at(0)..at(1_000), is_beside_read);
     assert!(pacer.try_start(&mut second, at(1_000)).is_err());
@@ -83,7 +112,7 @@ fn pieces_start_in_order_and_after_the_sync_in_flight() {
 
 #[test]
 fn neither_an_endless_sync_nor_a_hanging_piece_stops_the_reads() {
-    let mut pacer = Pacer { has_delayed: true, ..Pacer::default() };
+    let mut pacer = serial();
     sync(&mut pacer, 10_000_000);
     let _hanging = start(&mut pacer, 1 << 20, at(0)).unwrap();
     pacer.begin_sync();
