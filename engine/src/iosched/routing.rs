@@ -11,7 +11,7 @@
 //! 3. That lasts while it beats the baseline. The queue plays no part in this, because writing once empties it.
 //! 4. If it loses, the next trial waits, and longer after each loss.
 //! 5. A stall or another program may have lowered the baseline. So it expires, and the journal is measured again. That
-//!    happens less often each time that the result is the same, and at once if the device turns out to be much faster.
+//!    happens less often each time that it saturates the device again, and at once if the device turns out to be much faster.
 
 use std::time::Duration;
 
@@ -36,8 +36,8 @@ const BASELINE_WINDOWS: u32 = 2;
 const MEAN_WINDOWS: u32 = 8;
 /// Speeds that differ by less than this factor count as the same.
 const NOISE: f64 = 1.1;
-/// A baseline confirms the one before it if their speeds differ by less than this factor.
-const AGREES_WITHIN: f64 = 1.4;
+/// A device that writes so many times as fast as in its baseline refutes that.
+const REFUTES: f64 = 1.4;
 /// The wait after a lost trial, and the life of a baseline. Both grow by [`GROWTH`] each time.
 const BACKOFF: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(8)];
 const TRUST: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(128)];
@@ -152,7 +152,7 @@ pub(super) struct Router {
     /// The last lost trial: when the next one may begin, and its backlog.
     lost: Option<(Instant, f64)>,
     backoff: Duration,
-    /// The speed of the device in the last baseline, if that has expired.
+    /// The speed of the device in the last trial, if its baseline has expired.
     expired: Option<f64>,
     trust: Duration,
 }
@@ -201,7 +201,7 @@ impl Router {
             return None;
         }
         self.saturated.add(window);
-        let baseline = self.saturated;
+        let mut baseline = self.saturated;
         let appends = &window.appends;
         let can_gain = appends.avoidable as f64 > appends.bytes as f64 * AVOIDABLE_MIN;
         // With twice the backlog each log has more to write, so the last loss says little.
@@ -211,10 +211,11 @@ impl Router {
         if !is_known || !can_gain || !is_due {
             return None;
         }
-        let agrees =
-            |before: f64| before.max(baseline.device) < before.min(baseline.device) * AGREES_WITHIN;
-        let is_confirmed = self.expired.take().is_some_and(agrees);
-        self.trust = if is_confirmed { TRUST[1].min(self.trust * GROWTH) } else { TRUST[0] };
+        let confirmed = self.expired.take().filter(|_| now.since(self.changed_at) < BRIEF);
+        self.trust = confirmed.map_or(TRUST[0], |_| TRUST[1].min(self.trust * GROWTH));
+        // The windows miss the time in which the kernel writes the buffered journal.
+        baseline.device = baseline.device.max(confirmed.unwrap_or_default());
+        baseline.goodput = baseline.goodput.max(baseline.device / 2.0);
         Some(Trial { baseline, expires_at: now.after(self.trust), speed: None })
     }
 
@@ -231,10 +232,10 @@ impl Router {
             self.backoff = if is_lost { BACKOFF[1].min(self.backoff * GROWTH) } else { BACKOFF[0] };
             return None;
         }
-        let is_refuted = !is_brief && speed.device > trial.baseline.device_max() * AGREES_WITHIN;
+        let is_refuted = !is_brief && speed.device > trial.baseline.device_max() * REFUTES;
         if now >= trial.expires_at || is_refuted {
             (self.lost, self.backoff) = (None, BACKOFF[0]);
-            self.expired = Some(trial.baseline.device);
+            self.expired = Some(speed.device);
             return None;
         }
         Some(trial)

@@ -17,6 +17,8 @@ struct Run {
     router: Router,
     now: Instant,
     changes: u32,
+    /// The kernel takes most of the journal's bandwidth, and a different part each time.
+    has_write_back: bool,
 }
 
 impl Run {
@@ -27,7 +29,9 @@ impl Run {
             let is_once = self.router.route() != Route::Journal;
             let (limit, copies) =
                 if is_once { (model.once, 1.0) } else { (model.bandwidth / 2.0, 2.0) };
-            let bytes = offered.min(limit) * 1e5;
+            let is_disturbed = self.has_write_back && !is_once;
+            let seen = if is_disturbed { 0.05 + 0.1 * f64::from(self.changes % 3) } else { 1.0 };
+            let bytes = offered.min(limit) * 1e5 * seen;
             let journaled = if is_once { 0 } else { bytes as u64 };
             let is_full = offered >= limit;
             let latency = Duration::from_millis(1);
@@ -67,6 +71,16 @@ fn a_saturated_device_seldom_looks_at_the_journal_again() {
     assert_eq!(run.offer(DISK, 45.0, 60), 0.0);
     assert!(run.offer(DISK, 500.0, 600) > 0.995);
     assert!(run.changes < 20, "{}", run.changes);
+}
+
+#[test]
+fn nor_does_one_whose_journal_is_written_unseen() {
+    let mut run = Run { has_write_back: true, ..Run::default() };
+    assert!(run.offer(DISK, 500.0, 600) > 0.995);
+    assert!(run.changes < 20, "{}", run.changes);
+    run.has_write_back = false;
+    run.offer(DISK, 20.0, 2);
+    assert_eq!(run.offer(DISK, 20.0, 10), 0.0);
 }
 
 #[test]
