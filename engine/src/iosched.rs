@@ -76,6 +76,11 @@ impl IoScheduler {
         self.lock().load.totals()
     }
 
+    /// Brings the busy time of the totals up to `now`. Otherwise it stands still while no operation begins or ends.
+    pub fn count_until(&self, now: Instant) {
+        self.lock().load.count_time(now);
+    }
+
     pub(crate) fn begin(&self, io: Io, now: Instant) -> Begun {
         let mut state = self.lock();
         state.load.begin(now);

@@ -7,7 +7,7 @@ use crate::env::BLOCK_ALIGN;
 use crate::time::Instant;
 
 /// A window lasts at least so long …
-const WINDOW_MIN: Duration = Duration::from_millis(100);
+pub(super) const WINDOW_MIN: Duration = Duration::from_millis(100);
 /// … and until so many operations have ended, which takes a device with a long latency longer …
 const WINDOW_OPERATIONS_MIN: u64 = 8;
 /// … and so many times as long as a batch waits, because a long queue drains in bursts, unless it is long already …
@@ -148,7 +148,7 @@ impl Load {
         self.close_window(during.end)
     }
 
-    fn count_time(&mut self, now: Instant) {
+    pub fn count_time(&mut self, now: Instant) {
         if self.in_flight > 0 {
             self.window.busy += now.since(self.counted_until);
             self.totals.busy += now.since(self.counted_until);
@@ -191,6 +191,17 @@ impl Load {
         (self.window_begun, self.window_operations) = (Some(now), 0);
         Some(Window { elapsed, latency, ..std::mem::take(&mut self.window) })
     }
+}
+
+#[test]
+fn a_write_that_hangs_keeps_the_device_busy() {
+    let (mut load, at) = (Load::default(), |secs| Instant::ZERO.after(Duration::from_secs(secs)));
+    load.begin(at(1));
+    load.count_time(at(4));
+    assert_eq!(load.totals().busy.as_secs(), 3);
+    load.end(Io::Flush, at(1)..at(6), Completion::default());
+    load.count_time(at(9));
+    assert_eq!(load.totals().busy.as_secs(), 5);
 }
 
 #[test]

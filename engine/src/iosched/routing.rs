@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use super::load::{LONG_WINDOW, Window};
+use super::load::{LONG_WINDOW, WINDOW_MIN, Window};
 use crate::time::Instant;
 
 #[cfg(test)]
@@ -30,6 +30,8 @@ const BUSY_MIN: f64 = 0.8;
 const QUEUEING_MIN: f64 = 2.0;
 /// A trial is worthwhile if it can take this part of the appended bytes out of the journals.
 const AVOIDABLE_MIN: f64 = 0.2;
+/// It is futile if this part still takes the journal.
+const FUTILE: f64 = 0.9;
 /// So many saturated windows in a row make a baseline, and so does one long window.
 const BASELINE_WINDOWS: u32 = 2;
 /// A mean of windows follows about so many of the last ones.
@@ -226,9 +228,14 @@ impl Router {
         };
         speed.add(window);
         let is_brief = now.since(self.changed_at) < BRIEF;
-        if !speed.beats(&trial.baseline) {
-            let is_lost = is_brief && speed.busy >= BUSY_MIN;
-            self.lost = is_lost.then(|| (now.after(self.backoff), trial.baseline.backlog));
+        // Requests have turned out to be so costly that no log is thick any more.
+        let is_futile = window.appends.avoidable as f64 > window.appends.bytes as f64 * FUTILE;
+        if is_futile && speed.windows > 1 || !speed.beats(&trial.baseline) {
+            let is_lost = (is_brief || speed.windows <= MEAN_WINDOWS) && speed.busy >= BUSY_MIN;
+            // A trial costs some windows, and those are long on a slow device.
+            let pause =
+                self.backoff.mul_f64(window.elapsed.min(LONG_WINDOW).div_duration_f64(WINDOW_MIN));
+            self.lost = is_lost.then(|| (now.after(pause), trial.baseline.backlog));
             self.backoff = if is_lost { BACKOFF[1].min(self.backoff * GROWTH) } else { BACKOFF[0] };
             return None;
         }
