@@ -5,6 +5,7 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use engine::env::real::{RealEnv, Runtime, ShardOptions, Shards, StartError, start_shards};
+use nix::errno::Errno;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
@@ -39,17 +40,19 @@ pub fn confine(settings: &[Shown]) -> Result<(), String> {
     if listed.is_empty() {
         return Ok(());
     }
-    let failed = |error| format!("shards.cores cannot be applied: {error}");
-    let allowed = sched_getaffinity(me).map_err(failed)?;
-    for core in listed {
-        if allowed.is_set(core) != Ok(true) {
-            return Err(format!(
-                "shards.cores names processor {core}, which this machine lacks or this process may not use"
-            ));
-        }
-        set.set(core).map_err(failed)?;
+    // The present affinity is no limit: a process may move itself to isolated processors. The kernel leaves out the others.
+    listed.iter().for_each(|core| _ = set.set(*core));
+    let granted = match sched_setaffinity(me, &set) {
+        Err(Errno::EINVAL) => Ok(CpuSet::new()),
+        confined => confined.and_then(|()| sched_getaffinity(me)),
+    };
+    let granted = granted.map_err(|error| format!("shards.cores cannot be applied: {error}"))?;
+    match listed.iter().find(|core| granted.is_set(**core) != Ok(true)) {
+        Some(core) => Err(format!(
+            "shards.cores names processor {core}, which this machine lacks or this process may not use"
+        )),
+        None => Ok(()),
     }
-    sched_setaffinity(me, &set).map_err(failed)
 }
 
 fn count_for(config: &BrokerConfig, cores: usize) -> usize {
@@ -152,11 +155,15 @@ fn a_list_of_cores_confines_the_broker_and_counts_its_shards() {
         let set = sched_getaffinity(Pid::from_raw(0)).expect("Linux tells it");
         Vec::from_iter((0..CpuSet::count()).filter(|core| set.is_set(*core) == Ok(true)))
     };
-    let last = *allowed().last().expect("this thread runs");
+    let (first, last) = (allowed()[0], *allowed().last().expect("this thread runs"));
     let confined = std::thread::spawn(move || {
         confine(&with("auto", last.to_string()).1).expect("it is allowed");
-        (allowed(), confine(&with("auto", (last + 1).to_string()).1))
+        confine(&with("auto", first.to_string()).1).expect("the affinity before is no limit");
+        (allowed(), confine(&with("auto", format!("{first},1023")).1))
     });
     let (cores, refused) = confined.join().expect("it does not panic");
-    assert!(cores == [last] && refused.is_err_and(|why| why.contains("lacks")));
+    assert!(
+        cores == [first]
+            && refused.is_err_and(|why| why.contains("1023, which this machine lacks"))
+    );
 }
