@@ -1,6 +1,6 @@
 //! The broker lifecycle: registration, heartbeats to the controller, and controlled shutdown.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -51,6 +51,8 @@ struct Inner<E: NetEnv> {
     epoch: Cell<BrokerEpoch>,
     beats: Cell<usize>,
     contact: Contact,
+    /// Present once it sends heartbeats to a quorum.
+    lifelines: OnceCell<Rc<Lifelines<E>>>,
     leaving: Cell<bool>,
     /// Whether this machine's clock was far from those of the others when it was last compared.
     is_apart: Cell<bool>,
@@ -119,6 +121,7 @@ impl<E: NetEnv> Lifecycle<E> {
             epoch: Cell::new(BrokerEpoch(-1)),
             beats: Cell::new(0),
             contact: Contact::new(env.now()),
+            lifelines: OnceCell::new(),
             leaving: Cell::new(false),
             is_apart: Cell::new(false),
             free: Watch::new(0),
@@ -215,7 +218,7 @@ impl<E: NetEnv> Lifecycle<E> {
         let (access, stopping) = (self.0.access.clone(), shard.phase.released.clone());
         let voters = move || access.voters();
         let lifelines = Lifelines::begin(shard.env(), shard.options(), voters, stopping);
-        let losses = lifelines.losses.clone();
+        let losses = self.0.lifelines.get_or_init(|| lifelines.clone()).losses.clone();
         shard.env().spawn(Queue::Replication, async move { membership.beat(every, losses).await });
         let inner = self.0.clone();
         shard.env().spawn(Queue::Replication, async move {
@@ -351,14 +354,15 @@ impl<E: NetEnv> Lifecycle<E> {
         self.0.successor.borrow().clone()
     }
 
-    /// Hands this broker's leaderships to others before it stops. Gives up after a while.
+    /// Hands this broker's leaderships to others before it stops. Gives up after a while, or once no quorum is left.
     pub async fn leave(&self) {
         let inner = &self.0;
-        if inner.shard.options().quorum.is_some() {
+        if let Some(lifelines) = inner.lifelines.get() {
             inner.leaving.set(true);
             let env = inner.shard.env();
             let late = async {
-                env.sleep_until(env.now().after(LEAVE_MAX)).await;
+                future::or(env.sleep_until(env.now().after(LEAVE_MAX)), lifelines.majority_lost())
+                    .await;
                 false
             };
             let freed = async {

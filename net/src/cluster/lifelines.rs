@@ -27,6 +27,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// The pause after the first failed attempt. Each further one is twice as long, up to a third of a session.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Voters that run have a lifeline again within this time.
+const LOST_AFTER: Duration = PAUSE_MAX.saturating_add(Duration::from_millis(200));
 
 /// The lifelines of this node.
 pub(crate) struct Lifelines<E: NetEnv> {
@@ -38,6 +40,7 @@ pub(crate) struct Lifelines<E: NetEnv> {
     wanted: RefCell<BTreeSet<String>>,
     /// Those that have a task.
     held: RefCell<BTreeSet<String>>,
+    is_voter: Cell<bool>,
     up: Cell<usize>,
     /// Since when at least one is up.
     up_since: Cell<Option<Instant>>,
@@ -65,6 +68,7 @@ impl<E: NetEnv> Lifelines<E> {
             session: options.broker.topics.session_timeout.unwrap_or(CONNECT_MAX),
             wanted: RefCell::default(),
             held: RefCell::default(),
+            is_voter: Cell::new(false),
             up: Cell::new(0),
             up_since: Cell::new(None),
             losses: Watch::new(0),
@@ -78,9 +82,23 @@ impl<E: NetEnv> Lifelines<E> {
         self.up_since.get()
     }
 
+    /// Waits until this node has been cut off from a majority of the voters for some time.
+    pub(super) async fn majority_lost(&self) {
+        let mut reached_at = self.env.now();
+        while self.env.now().since(reached_at) < LOST_AFTER {
+            self.env.sleep_until(self.env.now().after(LOST_AFTER / 8)).await;
+            let (own, others) = (usize::from(self.is_voter.get()), self.wanted.borrow().len());
+            if others == 0 || 2 * (self.up.get() + own) > others + own {
+                reached_at = self.env.now();
+            }
+        }
+    }
+
     async fn follow(self: Rc<Self>, voters: impl Fn() -> Voters, stopping: Watch) {
         while stopping.value() == 0 {
-            let others = voters().into_iter().filter(|it| it.0 != self.me && !it.1.is_empty());
+            let voters = voters();
+            self.is_voter.set(voters.iter().any(|it| it.0 == self.me));
+            let others = voters.into_iter().filter(|it| it.0 != self.me && !it.1.is_empty());
             self.wanted.replace(others.map(|it| it.1).collect());
             let new = Vec::from_iter(self.wanted.borrow().difference(&self.held.borrow()).cloned());
             for address in new {
