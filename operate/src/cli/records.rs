@@ -1,7 +1,7 @@
 //! Records as text: by a template like kcat's, or as JSON that loses no byte.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::admin::{Record, TopicPartition};
 use crate::units;
@@ -41,8 +41,8 @@ impl Json {
 }
 
 /// A string if the bytes are UTF-8, else `{"base64": "…"}`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(into = "Spelled", try_from = "Spelled")]
+#[derive(Clone, Debug, Deserialize)]
+#[serde(try_from = "Spelled")]
 pub(super) struct Bytes(pub Vec<u8>);
 
 #[derive(Serialize, Deserialize)]
@@ -52,11 +52,11 @@ enum Spelled {
     Binary { base64: String },
 }
 
-impl From<Bytes> for Spelled {
-    fn from(bytes: Bytes) -> Spelled {
-        match String::from_utf8(bytes.0) {
-            Ok(text) => Spelled::Text(text),
-            Err(error) => Spelled::Binary { base64: BASE64_STANDARD.encode(error.as_bytes()) },
+impl Serialize for Bytes {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match str::from_utf8(&self.0) {
+            Ok(text) => to.serialize_str(text),
+            Err(_) => Spelled::Binary { base64: BASE64_STANDARD.encode(&self.0) }.serialize(to),
         }
     }
 }
