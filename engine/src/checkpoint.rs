@@ -3,7 +3,7 @@
 //! a checksum, so that a torn write leaves the older one. It is read with full validation (rkyv's
 //! bytecheck). A checkpoint only speeds up recovery; the segments are the truth. The exceptions are
 //! the [`Facts`], which no segment holds. Records that DeleteRecords removed must stay removed, so
-//! its response waits until both files have the new log start, and damage to one file brings
+//! its response waits until both files or a marker have the new log start, and damage to one file brings
 //! nothing back. The facts come first in the file, in the same form in every version, with their
 //! own checksum. A version that does not understand the rest scans the segments, and still knows
 //! where the log starts.

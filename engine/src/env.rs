@@ -305,12 +305,20 @@ pub trait Env: Clone + 'static {
     fn processor_time() -> std::time::Duration {
         std::time::Duration::ZERO
     }
+    /// The time for which the calling thread has waited for its processor so far, if it is bound to one.
+    fn processor_wait() -> Option<std::time::Duration> {
+        None
+    }
     /// 64 random bits; all randomness of a shard comes from here. Clients see some of them in ids, and
     /// must not be able to infer others: the journal's session and the keys of hashes rely on that.
     fn random(&self) -> u64;
 
     /// Opens a file.
     fn open_file(&self, path: &Path, how: Open) -> impl Future<Output = io::Result<Self::File>>;
+    /// Creates an empty file that does not exist yet.
+    fn create_empty(&self, path: &Path) -> impl Future<Output = io::Result<()>> {
+        async move { self.open_file(path, Open::Create).await.map(drop) }
+    }
     /// Declares a directory to be a volume of its own: when it stalls, operations on other paths go on.
     fn add_volume(&self, _path: &Path) -> impl Future<Output = io::Result<()>> {
         async { Ok(()) }
@@ -339,6 +347,8 @@ pub trait Env: Clone + 'static {
 
     /// Removes an empty directory.
     fn remove_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
+    /// Removes a directory with all that is in it, in any order, unless it is gone already.
+    fn remove_tree(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
     /// Makes the directory's entries (not their contents) survive power loss.
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
     /// Makes everything on the volume that holds a directory survive power loss, whatever files it is

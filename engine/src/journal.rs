@@ -50,9 +50,11 @@ mod frame;
 mod header;
 mod parts;
 mod recovery;
+mod volume;
 mod wal;
 
 use header::HeaderFile;
+use volume::VolumeFlushes;
 use wal::Wal;
 
 pub(crate) use client::{Client, Goal, Registration};
@@ -147,10 +149,11 @@ impl<E: Env> Journal<E> {
     ) -> Journal<E> {
         assert!(limits.part_bytes.is_multiple_of(BLOCK_ALIGN as u64) && limits.part_bytes > 0);
         let header = Rc::new(HeaderFile::new(env, data, index, limits.mutant));
+        let volume = VolumeFlushes::new(&header, &device.disk);
         Journal(Rc::new(Inner {
             disk: device.disk.clone(),
             limits,
-            wals: Kind::BOTH.map(|kind| Wal::new(kind, device, &header, limits, &sizes)),
+            wals: Kind::BOTH.map(|kind| Wal::new(kind, device, (&header, &volume), limits, &sizes)),
             header,
             backlog: device.backlog.clone(),
             turns: Turns::default(),
@@ -276,6 +279,11 @@ impl<E: Env> Journal<E> {
     pub(crate) fn flush_soon(&self, logs: Vec<(Rc<Registration>, Mark)>) {
         let flush = async |wal: &Wal<E>| checkpointer::flush(wal, logs).await;
         self.0.wals[Kind::Synced as usize].spawn("flushing the logs of", flush);
+    }
+
+    /// Makes the names in a directory of its volume durable. Many callers at a time share flushes of the volume.
+    pub(crate) async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.wal(Kind::Synced).volume.sync_dir(dir).await
     }
 
     /// Changes the most parts, by [`Kind`]. While it `is_parked` it keeps no free one.

@@ -17,7 +17,8 @@
 //! elsewhere), [`truncation`] (taking back the end), `cut_copy` (keeping that end), [`read`], [`time`] (lookups by timestamp),
 //! [`transactions`], `cursor` and `walk` (checking stored batches), [`scrub`] and [`repair`] (finding and mending damage),
 //! `files` (which stay open), [`recovery`] (open after a crash),
-//! [`retention`], `checkpoints` (tiny facts that survive), [`compact`] (of each key the newest),
+//! [`retention`], `checkpoints` (tiny facts that survive), `start_marker` (a new start without one),
+//! [`compact`] (of each key the newest),
 //! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
 //! on purpose), `aside` (long work on other threads), `permits` (few logs flush at once), `observer` (calls to the
 //! log's owner), `prefetch` (the memory of the hot paths), `transfer` (to another shard),
@@ -57,6 +58,7 @@ mod reserved;
 pub mod retention;
 pub mod scrub;
 pub mod span;
+mod start_marker;
 pub mod time;
 pub mod transactions;
 pub mod truncation;
@@ -181,7 +183,7 @@ pub struct Shared<E: Env> {
     scans: Rc<index_file::Scans>,
     rounds: Rc<rounds::Rounds>,
     /// By [`permits::Work`].
-    permits: [FairSemaphore<u64>; 3],
+    permits: [FairSemaphore<u64>; 4],
     /// Each small closed segment has a clone of the inner one.
     #[expect(clippy::redundant_allocation, reason = "clones of `Shared` must not count")]
     small: Rc<Rc<()>>,
@@ -466,7 +468,7 @@ impl<E: Env> Log<E> {
 
     /// The start that the log would have after a crash.
     pub fn stored_start(&self) -> Offset {
-        self.0.checkpoint.get().start
+        self.0.stored_start()
     }
 
     /// Log end offset: the offset of the next record.
@@ -689,6 +691,9 @@ impl<E: Env> Log<E> {
         self.0.state.borrow().active().close_output();
         self.0.registration.is_settled.set(true);
         let stored = self.0.checkpoint.get();
+        if stored.marked_start > Offset::ZERO {
+            return self.0.write_both(&self.0.turn_unless_full().await?).await;
+        }
         let knows_committed = stored.committed.max(stored.start) >= self.committed();
         if (stored.start, stored.end) == (self.start(), self.end()) && knows_committed {
             return Ok(());

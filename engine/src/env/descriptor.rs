@@ -36,7 +36,7 @@ impl Deref for Descriptor {
 impl Drop for Descriptor {
     fn drop(&mut self) {
         if let Some(file) = self.file.take() {
-            self.threads.spawn(move || drop(file));
+            self.threads.close(file);
         }
     }
 }

@@ -4,6 +4,7 @@
 //! tokio's blocking pool lets its last thread end too, and panics if it then cannot start one.
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::future::poll_fn;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -28,6 +29,8 @@ struct Shared {
     allowed: CpuSet,
     state: Mutex<State>,
     has_call: Condvar,
+    /// The files that a queued call is going to close.
+    closing: Mutex<Vec<File>>,
 }
 
 #[derive(Default)]
@@ -48,7 +51,8 @@ impl Pool {
     pub(super) fn new(threads_max: usize, allowed: CpuSet) -> io::Result<Pool> {
         let threads_max = AtomicUsize::new(threads_max);
         let state = State { threads: 1, ..State::default() }.into();
-        let pool = Pool(Arc::new(Shared { threads_max, allowed, state, has_call: Condvar::new() }));
+        let (has_call, closing) = Default::default();
+        let pool = Pool(Arc::new(Shared { threads_max, allowed, state, has_call, closing }));
         pool.start_thread(true).map(|()| pool)
     }
 
@@ -73,6 +77,21 @@ impl Pool {
     /// Runs a call, and does not wait for it.
     pub fn spawn(&self, call: impl FnOnce() + Send + 'static) {
         self.push(Box::new(call));
+    }
+
+    /// Closes a file, and does not wait for that. Files that come in a row wake one thread.
+    pub(super) fn close(&self, file: File) {
+        let mut closing = lock(&self.0.closing);
+        closing.push(file);
+        if closing.len() == 1 {
+            drop(closing);
+            let shared = self.0.clone();
+            self.spawn(move || {
+                // The lock is free again before the first file is closed.
+                let files = std::mem::take(&mut *lock(&shared.closing));
+                drop(files);
+            });
+        }
     }
 
     fn push(&self, call: Call) {

@@ -104,11 +104,7 @@ impl RealEnv {
             steady: Cell::default(),
             turn: Cell::new((0, Instant::ZERO)),
             volumes: RefCell::default(),
-            elsewhere: Rc::new(Device::new(
-                &startup.pools.elsewhere,
-                startup.index,
-                startup.shards,
-            )),
+            elsewhere: Rc::new(Device::new(&startup.pools.elsewhere, startup.index)),
             startup,
         }))
     }
@@ -222,7 +218,7 @@ impl RealEnv {
         call: impl FnOnce(PathBuf) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let path = path.to_owned();
-        self.device_of(&path).run(move || call(path)).await
+        self.device_of(&path).run(self.now(), move || call(path)).await
     }
 }
 
@@ -291,19 +287,30 @@ impl Env for RealEnv {
         clock.now().expect("Linux has this clock").into()
     }
 
+    fn processor_wait() -> Option<Duration> {
+        processors::wait_if_pinned()
+    }
+
     fn random(&self) -> u64 {
         rand::random()
     }
 
     async fn open_file(&self, path: &Path, how: Open) -> io::Result<RealFile> {
-        let file = self.on_path(path, move |path| syscalls::open(&path, how)).await?;
-        Ok(RealFile::new(self, self.device_of(path), file, how))
+        let device = self.device_of(path);
+        let file = match device.is_local().then(|| syscalls::open_cached(path, how)).flatten() {
+            Some(opened) => opened?,
+            None => self.on_path(path, move |path| syscalls::open(&path, how)).await?,
+        };
+        Ok(RealFile::new(self, device, file, how))
+    }
+
+    async fn create_empty(&self, path: &Path) -> io::Result<()> {
+        self.on_path(path, |path| syscalls::open(&path, Open::Create).map(drop)).await
     }
 
     async fn add_volume(&self, path: &Path) -> io::Result<()> {
         if !self.0.volumes.borrow().iter().any(|(dir, _)| dir == path) {
-            let device =
-                Device::new(&self.0.startup.pools.of_device(path), self.shard(), self.shards());
+            let device = Device::new(&self.0.startup.pools.of_device(path), self.shard());
             self.0.volumes.borrow_mut().push((path.to_owned(), Rc::new(device)));
             let devices = self.0.volumes.borrow().len() as u32 + 1;
             self.ring().inspect(|ring| ring.limit_workers(devices * device::WORKERS_MAX));
@@ -343,6 +350,13 @@ impl Env for RealEnv {
 
     async fn remove_dir(&self, path: &Path) -> io::Result<()> {
         self.on_path(path, fs::remove_dir).await
+    }
+
+    async fn remove_tree(&self, path: &Path) -> io::Result<()> {
+        match self.on_path(path, fs::remove_dir_all).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     /// A real fsync: what fdatasync means for a directory differs between file systems.

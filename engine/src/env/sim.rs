@@ -317,6 +317,20 @@ impl Env for SimEnv {
         nothing(self.start(Op::RemoveDir { path: path.to_owned() }).await)
     }
 
+    async fn remove_tree(&self, path: &Path) -> io::Result<()> {
+        let entries = match self.list(path).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            entries => entries?,
+        };
+        for entry in entries {
+            match entry.is_dir {
+                true => Box::pin(self.remove_tree(&path.join(entry.name))).await?,
+                false => self.remove(&path.join(entry.name)).await?,
+            }
+        }
+        self.remove_dir(path).await
+    }
+
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> {
         // The sync covers the changes made before this call.
         let upto = self.0.node.next_name_change();

@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use super::frame::Kind;
 use super::parts::{Parts, wait_for_change};
+use super::volume::FLUSHED_APART_MAX;
 use super::wal::Wal;
 use super::{Client, Goal, Registration};
-use crate::env::{Env, File, patiently};
+use crate::env::Env;
 use crate::mutants::{Mutant, StoreMutant, is_active};
 use crate::progress::Mark;
 
@@ -28,8 +29,6 @@ const LIVE_FOR_FEW: Duration = Duration::from_secs(2);
 const STEP_BYTES: [u64; 2] = [128 << 20, 8 << 20];
 /// Such a checkpoint waits while more logs than this have yet to write their batches of those parts.
 const UNWRITTEN_LOGS_MAX: usize = 16;
-/// Up to this many logs are flushed one by one. With more, the whole volume is flushed, if that reports errors.
-const FLUSHED_APART_MAX: usize = 16;
 
 /// Frees parts until the journal is closed and has no live one.
 pub(super) async fn run<E: Env>(wal: &Wal<E>) -> io::Result<()> {
@@ -143,22 +142,20 @@ pub(super) async fn flush<E: Env>(
     wal: &Wal<E>,
     all: Vec<(Rc<Registration>, Mark)>,
 ) -> io::Result<()> {
-    let (env, data, mut logs) = (&wal.env, &wal.header.data, living(&all));
+    let mut logs = living(&all);
     // A log that has ended may have left unflushed data.
     let is_any_gone = logs.len() < all.len();
     logs.retain(|(log, mark)| !log.has_reached(Goal::Flushed, *mark));
     reach_all(&logs, Goal::Stored).await;
-    let is_reliable = env.is_volume_sync_reliable(data);
+    let is_reliable = wal.volume.is_reliable();
     let is_apart = logs.len() <= FLUSHED_APART_MAX || !is_reliable;
     if is_apart && reach_all(&logs, Goal::Flushed).await && !is_any_gone {
         return Ok(());
     }
     let whole = logs.iter().map(|(log, _)| (log, log.mark()));
     let whole = Vec::from_iter(whole.filter(|(log, mark)| log.has_reached(Goal::Stored, *mark)));
-    patiently(env, || env.sync_volume(data)).await?;
-    // XFS empties the device's cache only if it has metadata to commit, and a direct overwrite may leave none.
-    wal.header.created_file().sync_first().await?;
-    if is_reliable && !wal.disk.has_failed() {
+    wal.volume.flush().await?;
+    if is_reliable {
         whole.iter().for_each(|(log, mark)| log.on_volume_flushed(*mark));
     }
     Ok(())

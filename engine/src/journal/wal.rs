@@ -12,6 +12,7 @@ use futures_lite::future;
 use super::frame::{Entry, HEAD_BYTES, Head, Kind, begin_entry, entry_bytes};
 use super::header::{HeaderFile, insist};
 use super::parts::{self, Parts};
+use super::volume::VolumeFlushes;
 use super::{At, Device, Limits, Registration, Sizes, checkpointer};
 use crate::backlog::Backlog;
 use crate::disk::Disk;
@@ -44,6 +45,7 @@ pub(super) struct Wal<E: Env> {
     pub disk: Disk,
     pub meter: Rc<Meter<E>>,
     pub header: Rc<HeaderFile<E>>,
+    pub volume: Rc<VolumeFlushes<E>>,
     pub limits: Limits,
     pub usage: Arc<Usage>,
     pub parts: RefCell<Parts<E>>,
@@ -92,7 +94,7 @@ impl<E: Env> Wal<E> {
     pub fn new(
         kind: Kind,
         device: &Device<E>,
-        header: &Rc<HeaderFile<E>>,
+        (header, volume): (&Rc<HeaderFile<E>>, &Rc<VolumeFlushes<E>>),
         limits: Limits,
         sizes: &Sizes,
     ) -> Rc<Wal<E>> {
@@ -104,6 +106,7 @@ impl<E: Env> Wal<E> {
             disk: device.disk.clone(),
             meter: device.meter.clone(),
             header: header.clone(),
+            volume: volume.clone(),
             limits,
             usage: sizes.usage.clone(),
             parts: Parts::new(sizes.parts_max[kind as usize]).into(),

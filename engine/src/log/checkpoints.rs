@@ -26,6 +26,8 @@ pub(crate) struct CheckpointState {
     pub start: Offset,
     pub end: Offset,
     pub committed: Offset,
+    /// The start that a [marker](super::start_marker) has; 0 without one.
+    pub marked_start: Offset,
     /// Bytes that had been put then; negative if opening the log scanned some.
     pub put_bytes: i64,
     /// The lengths of the two files.
@@ -118,23 +120,24 @@ impl<E: Env> Inner<E> {
         futures_lite::future::or(async { Ok(work.await) }, full).await
     }
 
-    /// Moves the start and stores that in both slots, so that damage to one brings nothing back.
-    pub(super) async fn store_start(&self, turn: &Turn, to: Offset) -> io::Result<()> {
-        {
-            let mut state = self.state.borrow_mut();
-            // The log may have been truncated since the caller chose the start.
-            state.start = state.start.max(to.min(state.end()));
-            let start = state.start;
-            state.epochs.delete_before(start);
-            state.producers.delete_before(start);
-        }
-        self.write_both(turn).await
+    /// Moves the start in memory.
+    pub(super) fn advance_start(&self, _turn: &Turn, to: Offset) {
+        let mut state = self.state.borrow_mut();
+        // The log may have been truncated since the caller chose the start.
+        state.start = state.start.max(to.min(state.end()));
+        let start = state.start;
+        state.epochs.delete_before(start);
+        state.producers.delete_before(start);
     }
 
     /// Writes a checkpoint to both slots, so that damage to one brings nothing back.
     pub(super) async fn write_both(&self, turn: &Turn) -> io::Result<()> {
         self.write_checkpoint(turn).await?;
-        self.write_checkpoint(turn).await
+        self.write_checkpoint(turn).await?;
+        match self.checkpoint.get().marked_start {
+            Offset::ZERO => Ok(()),
+            _ => self.unmark_start(turn).await,
+        }
     }
 
     /// Stores a checkpoint of the log's coming state in both slots, so that damage to one brings
@@ -210,7 +213,7 @@ impl<E: Env> Inner<E> {
 
     /// A slot that could not be written is a failed device, unless there was no room for it, or no
     /// descriptor.
-    fn on_checkpoint_error(&self, error: &io::Error) {
+    pub(super) fn on_checkpoint_error(&self, error: &io::Error) {
         if Trouble::of(error) == Trouble::Device {
             self.fail("writing a checkpoint in", error);
         }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::{Inner, ReadError};
-use crate::env::{Entry, Env, Open, Queue};
+use crate::env::{Entry, Env, Queue};
 use crate::ids::Offset;
 use crate::mutants::{StoreMutant, is_active};
 use crate::segment::Segment;
@@ -112,7 +112,7 @@ fn marker_path(dir: &Path, base: Offset) -> PathBuf {
 
 /// Marks a segment of the log in `dir`. The caller syncs the directory.
 pub(super) async fn create_marker<E: Env>(env: &E, dir: &Path, base: Offset) -> io::Result<()> {
-    match env.open_file(&marker_path(dir, base), Open::Create).await {
+    match env.create_empty(&marker_path(dir, base)).await {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
     }

@@ -20,6 +20,8 @@ use crate::wait::Turns;
 
 /// Most logs that are flushed at a time to give up their claims.
 const CLOSING_MAX: u64 = 8;
+/// Most files of readers that are closed to make room for one.
+const CLOSED_AT_ONCE_MAX: usize = 64;
 /// So many flushes may always run before segments cease to end for their age.
 const ROLLING_MIN: usize = 4;
 /// Most logs that one search for a quiet log passes over.
@@ -177,14 +179,18 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// A segment's file, for a read. It closes the one that was opened for reading longest ago, whose
+    /// A segment's file, for a read. It closes those that were opened for reading longest ago, whose
     /// readers keep the file.
     pub(super) async fn file_to_read(&self, segment: &Rc<Segment<E>>) -> io::Result<Rc<E::File>> {
         let is_new = !segment.is_open();
         if is_new {
             let mut read = self.shared.files.read.borrow_mut();
             read.push_back(Rc::downgrade(segment));
-            while read.len() > self.shared.old_files_max() {
+            let most = self.shared.old_files_max();
+            // Several at once, because another thread has to wake up for that.
+            let kept =
+                if read.len() > most { most - (most / 16).min(CLOSED_AT_ONCE_MAX) } else { most };
+            while read.len() > kept {
                 read.pop_front().and_then(|oldest| oldest.upgrade()).inspect(|it| it.close());
             }
         }

@@ -22,17 +22,26 @@ pub(super) const SCAN_BYTES_MAX: usize = 4 << 20;
 /// Most scans of a shard at a time, besides one of a long batch.
 const SCANS_MAX: u64 = 8;
 
+/// Most logs of a store whose recovery reads much at a time.
+const RECOVERING_MAX: u64 = 4;
+
 /// The turns of a shard's scans for an index. One client can start a scan in each of its segments, and each
 /// scan holds a batch.
 pub(super) struct Scans {
     short: Turns,
     /// Recovery and truncation take it, too.
     pub(super) long: Turns,
+    /// The scans of a recovery that read much. Writes, and with them the probe of the device, wait behind their reads.
+    pub(super) recovering: Turns,
 }
 
 impl Default for Scans {
     fn default() -> Scans {
-        Scans { short: Turns::new(SCANS_MAX), long: Turns::default() }
+        Scans {
+            short: Turns::new(SCANS_MAX),
+            long: Turns::default(),
+            recovering: Turns::new(RECOVERING_MAX),
+        }
     }
 }
 
@@ -279,7 +288,7 @@ impl<E: Env> Inner<E> {
         while let Ok(is_long) = done
             && pos < segment.size.get()
         {
-            let Scans { short, long } = &*self.shared.scans;
+            let Scans { short, long, .. } = &*self.shared.scans;
             let _turn = if is_long { long } else { short }.take().await;
             let mut walk = self.walk(segment, pos, at).await?;
             done = self.index_some(&mut walk, &mut index, is_long).await;

@@ -21,12 +21,19 @@ pub(super) enum Work {
     Checkpoint,
     /// A flush in a [round](super::rounds). Producers wait for it, and a round should need only one commit.
     Round,
+    /// A deletion of records that writes checkpoints. One request may ask for thousands, and each opens files.
+    Delete,
 }
 
 /// The permits of each kind. Those outside of rounds are few, because the journal's writes share the device. Flushes that overlap
 /// share one flush of the device's cache. The reserve lets other groups pass one whose logs wait for space.
-pub(super) fn semaphores() -> [FairSemaphore<u64>; 3] {
-    [FairSemaphore::new(6, 2), FairSemaphore::new(2, 1), FairSemaphore::new(32, 2)]
+pub(super) fn semaphores() -> [FairSemaphore<u64>; 4] {
+    [
+        FairSemaphore::new(6, 2),
+        FairSemaphore::new(2, 1),
+        FairSemaphore::new(32, 2),
+        FairSemaphore::new(16, 4),
+    ]
 }
 
 impl<E: Env> Inner<E> {

@@ -27,6 +27,8 @@ use self::observe::Suspect;
 use super::cursor::{Cursor, Step};
 use super::damage::Damage;
 use super::holes::Holes;
+use super::index_file::{SCAN_BYTES_MAX, Scans};
+use super::start_marker::{marked_start, remove_markers};
 use super::swap::finish_swaps;
 use super::{Bounds, CheckpointState, Inner, Log, Mutant, Shared, State, WritePath};
 use crate::batch::Batch;
@@ -122,7 +124,7 @@ struct Scan<'a, E: Env> {
     env: &'a E,
     dir: &'a Path,
     bounds: Bounds,
-    long: &'a Turns,
+    scans: &'a Scans,
     config: &'a LogConfig,
     segments: VecDeque<Rc<Segment<E>>>,
     epochs: Epochs,
@@ -240,7 +242,7 @@ impl<E: Env> Log<E> {
                 "no checkpoint is understood; the log is scanned");
             (scan.start, scan.was_cut) = (Offset::new(facts.log_start), facts.cut);
         }
-        let damage = Damage::of(&entries);
+        let (damage, mut marked_start) = (Damage::of(&entries), marked_start(&entries));
         scan.find_segments(entries).await?;
         let verifies = expected.is_some() && !shared.bounds.has(Mutant::IgnoreLostFiles);
         if verifies {
@@ -259,13 +261,25 @@ impl<E: Env> Log<E> {
             audit.check_end(scan.end, &scan.epochs)?;
         }
         scan.sync_names(checkpoint.as_ref(), slots.suspect).await?;
-        let (recovered, start, end) = (scan.recovered, scan.start, scan.end);
+        let (recovered, stored_start, end) = (scan.recovered, scan.start, scan.end);
+        let start = stored_start.max(marked_start.min(end));
+        scan.epochs.delete_before(start);
+        if marked_start > end {
+            // Files were lost. The marker would hide the records that get those offsets.
+            remove_markers(env, dir).await?;
+            marked_start = Offset::ZERO;
+            env.sync_dir(dir).await?;
+        } else if marked_start > stored_start {
+            // A process that was killed may have left it unsynced.
+            journal.sync_dir(dir).await?;
+        }
         let committed = Offset::new(checkpoint.as_ref().map_or(0, |c| c.committed)).min(end);
         let checkpoint = CheckpointState {
             slot_bytes,
             committed,
             sequence: scan.sequence,
-            start,
+            start: stored_start,
+            marked_start,
             // Where nothing was scanned, nothing new is to be stored.
             end: checkpoint.as_ref().map_or(Offset::ZERO, |c| Offset::new(c.offset)),
             put_bytes: -(recovered.scanned_bytes as i64),
@@ -353,7 +367,7 @@ impl<'a, E: Env> Scan<'a, E> {
             env,
             dir,
             bounds: shared.bounds,
-            long: &shared.scans.long,
+            scans: &shared.scans,
             config,
             segments: VecDeque::new(),
             epochs: Epochs::default(),
@@ -595,9 +609,13 @@ impl<'a, E: Env> Scan<'a, E> {
         if self.pos < len && !is_active(StoreMutant::TrustPageCache) {
             file.evict().await;
         }
+        let _turn = match len - self.pos > SCAN_BYTES_MAX as u64 {
+            true => Some(self.scans.recovering.take().await),
+            false => None,
+        };
         let before = self.recovered.batches;
         let mut cursor = Cursor::<E>::new(file.clone(), self.pos, len, 64 << 10);
-        cursor.take_turns(self.long);
+        cursor.take_turns(&self.scans.long);
         let fault = loop {
             let pos = cursor.pos();
             let step = match cursor.next().await {

@@ -10,6 +10,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::permits::Work;
 use super::{Inner, Log, Mutant, ReadError, Status};
 use crate::config::LogConfig;
 use crate::disk::BLOCK_BYTES;
@@ -79,8 +80,11 @@ impl<E: Env> Log<E> {
         }
         let closed = io::Error::other("the log is closed");
         let _pass = self.0.gate.enter().ok_or(closed)?;
-        self.0.delete_before(to).await?;
-        Ok(self.0.checkpoint.get().start)
+        if !self.0.mark_start(to).await? {
+            let _permit = self.0.permit(Work::Delete).await;
+            self.0.delete_before(to).await?;
+        }
+        Ok(self.0.stored_start())
     }
 
     /// Removes the oldest segments that have outlived `retention.ms` ([`Env::wall_for_ages`]) or are more
@@ -288,7 +292,7 @@ impl<E: Env> Inner<E> {
         true
     }
 
-    /// Moves the start, or finishes a deletion that has failed halfway.
+    /// Moves the start with checkpoints, or finishes a deletion that has left segments or a marker.
     async fn delete_before(&self, to: Offset) -> io::Result<()> {
         let start = to.max(self.state.borrow().start);
         if self.state.borrow().active().base < start {
@@ -296,8 +300,9 @@ impl<E: Env> Inner<E> {
             self.roll_if_quiet(start);
         }
         let is_left = self.state.borrow().segments.get(1).is_some_and(|next| next.base <= start);
+        let stored = self.checkpoint.get();
         // A concurrent deletion is not durable yet.
-        if is_left || start > self.checkpoint.get().start {
+        if is_left || start > stored.start || stored.marked_start > Offset::ZERO {
             self.move_start(to).await?;
         }
         Ok(())
@@ -310,7 +315,8 @@ impl<E: Env> Inner<E> {
         if self.shared.bounds.has(Mutant::RemoveEarly) {
             self.remove_below(to).await?;
         }
-        self.store_start(&turn, to).await?;
+        self.advance_start(&turn, to);
+        self.write_both(&turn).await?;
         self.remove_below(self.checkpoint.get().start).await
     }
 

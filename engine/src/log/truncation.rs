@@ -30,6 +30,7 @@ use super::{Inner, Log, Mutant, Prefix, ReadError, State, Status};
 use crate::checkpoint::Checkpoint;
 use crate::env::{Env, File, Queue};
 use crate::ids::Offset;
+use crate::mutants::{StoreMutant, is_active};
 use crate::producers::{Producers, Truncated};
 use crate::segment::index::Index;
 use crate::segment::{Segment, index_path, log_path};
@@ -396,6 +397,10 @@ impl<E: Env> Inner<E> {
             ..emptying.clone()
         };
         self.store_both(turn, emptying).await?;
+        // The new start may be lower. The removal of the segments syncs the directory before that is stored.
+        if !is_active(StoreMutant::KeepStartMarker) {
+            self.or_fail(self.unmark_start(turn).await)?;
+        }
         tracing::info!(dir = %self.dir.display(), %offset, "the log is emptied");
         let segment = Segment::new(offset, 0);
         let gone = self.install(Offset::ZERO, segment.clone(), offset, |state| {

@@ -263,7 +263,7 @@ impl<E: Env> Inner<E> {
         if self.shared.bounds.has(Mutant::ForgetDirSync) {
             return Ok(());
         }
-        self.patiently(async || self.env.sync_dir(&self.dir).await).await
+        self.patiently(async || self.journal().sync_dir(&self.dir).await).await
     }
 
     /// Retries `what` until there is a descriptor for it, or the log has ended.

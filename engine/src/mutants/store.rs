@@ -38,6 +38,12 @@ pub enum StoreMutant {
     LeaveJournalEarly,
     /// A log that returns to the buffered journal leaves out the batches that are still on their way to the segment.
     BufferSkipsUnwritten,
+    /// A new start counts before its marker is durable.
+    StartUnsynced,
+    /// A log that is emptied keeps the marker of its start.
+    KeepStartMarker,
+    /// A flush of the volume counts for writes that came after it had begun.
+    JoinBegunFlush,
 }
 
 impl StoreMutant {

@@ -13,5 +13,6 @@ mod repair;
 mod reserve;
 mod routes;
 mod setbacks;
+mod starts;
 mod store;
 mod write_behind;

@@ -4,9 +4,10 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use coordinator::cluster::Topic;
 use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::cluster::{Partition, Topic};
 use coordinator::image::Image;
+use engine::ids::TopicPartition;
 use engine::wait::Watch;
 
 use super::admin;
@@ -50,7 +51,9 @@ pub async fn describe_topic_partitions<E: NetEnv>(
     let image = shard.image();
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let left = limit.min(shard.options().broker.describe_partitions_max).max(1);
-    let mut page = Page { image: &image, context, cursor, left, topics: Vec::new(), next: None };
+    let resigned = &|id, known: &Partition| shard.after_resignation(id, known);
+    let mut page =
+        Page { image: &image, resigned, context, cursor, left, topics: Vec::new(), next: None };
     if all {
         for topic in image.cluster().topics_from(from) {
             if context.may(Operation::Describe, Resource::Topic(&topic.name))
@@ -98,6 +101,8 @@ fn refused<'a>(
 /// A page that is being filled.
 struct Page<'i, 'c> {
     image: &'i Image,
+    /// A partition that this broker no longer serves although the image says so.
+    resigned: &'c dyn Fn(TopicPartition, &Partition) -> Option<Partition>,
     context: RequestContext<'c>,
     /// Where it begins.
     cursor: Option<(&'i str, i32)>,
@@ -149,6 +154,9 @@ impl<'i> Page<'i, '_> {
         count: usize,
     ) -> Array<'i, ResponsePartition<'i>> {
         let each = topic.partitions().skip(first).take(count).map(|(index, partition)| {
+            let resigned =
+                (self.resigned)(TopicPartition { topic: topic.id, partition: index }, partition);
+            let partition = resigned.as_ref().unwrap_or(partition);
             let placed = Placed::of(self.image, self.context, partition);
             ResponsePartition {
                 // Kafka returns no error here: the missing leader says enough.
@@ -172,7 +180,7 @@ impl<'i> Page<'i, '_> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use coordinator::cluster::{Partition, Replicas, nobody};
+    use coordinator::cluster::{Replicas, nobody};
     use engine::ids::{BrokerId, TopicId};
 
     use super::*;
@@ -197,7 +205,15 @@ mod tests {
         };
         let context = RequestContext::of_test(0);
         let (image, topics) = (Image::empty(), Vec::new());
-        let page = Page { image: &image, context, cursor: None, left: 9, topics, next: None };
+        let page = Page {
+            image: &image,
+            resigned: &|_, _| None,
+            context,
+            cursor: None,
+            left: 9,
+            topics,
+            next: None,
+        };
         let list = |of: Option<Array<'_, i32>>| of.expect("it is known").iter().collect::<Vec<_>>();
         let partitions = page.partitions(&topic, 0, 2);
         let each = partitions.iter().map(|partition| {

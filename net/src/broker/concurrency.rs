@@ -5,6 +5,8 @@ use std::rc::Rc;
 
 use engine::env::{Env, Queue};
 use engine::wait::Watch;
+use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt};
 
 /// Runs all `tasks` in `queue`, at most `at_once` at a time, and returns when the last has ended.
 /// If the caller stops waiting, tasks that have not started are skipped.
@@ -32,21 +34,20 @@ pub(crate) async fn bounded<E: Env, F: Future<Output = ()> + 'static>(
     let _ = ended.reach(at_once as u64).await;
 }
 
+/// Runs `work` within the calling task, at most `at_once` at a time. Returns the results in its order.
+pub(crate) async fn overlapped<T>(
+    at_once: usize,
+    work: impl Iterator<Item = impl Future<Output = T>>,
+) -> Vec<T> {
+    let numbered = work.enumerate().map(async |(number, one)| (number, one.await));
+    let mut results: Vec<_> = stream::iter(numbered).buffer_unordered(at_once).collect().await;
+    results.sort_unstable_by_key(|(number, _)| *number);
+    results.into_iter().map(|(_, result)| result).collect()
+}
+
 /// Waits for all of them side by side.
 pub(crate) async fn together<T>(futures: Vec<impl Future<Output = T>>) -> Vec<T> {
-    let mut waiting: Vec<_> = futures.into_iter().map(|one| (Box::pin(one), None)).collect();
-    std::future::poll_fn(|cx| {
-        let mut pending = false;
-        for (one, done) in waiting.iter_mut().filter(|(_, done)| done.is_none()) {
-            match one.as_mut().poll(cx) {
-                std::task::Poll::Ready(value) => *done = Some(value),
-                std::task::Poll::Pending => pending = true,
-            }
-        }
-        if pending { std::task::Poll::Pending } else { std::task::Poll::Ready(()) }
-    })
-    .await;
-    waiting.into_iter().map(|(_, done)| done.expect("all are done")).collect()
+    join_all(futures).await
 }
 
 #[cfg(test)]

@@ -236,12 +236,16 @@ impl<E: NetEnv> ShardContext<E> {
         (epoch == resignation.epoch).then_some(resignation)
     }
 
-    /// A partition of the image as clients are told of it, if this broker has resigned from it.
+    /// A partition of the image as clients are told of it, if this broker has resigned from it. A standalone broker
+    /// has no election that would take a partition of a failed directory away, so it says that itself.
     pub(crate) fn after_resignation(
         &self,
         id: TopicPartition,
         known: &Partition,
     ) -> Option<Partition> {
+        if self.options().quorum.is_none() && self.stores.dirs.misses(id) {
+            return Some(Partition { leader: None, ..known.clone() });
+        }
         let Resignation { epoch, successor } = self.resignation(id)?;
         let (leader, leader_epoch) = successor.unwrap_or((None, epoch));
         Some(Partition { leader, leader_epoch, ..known.clone() })

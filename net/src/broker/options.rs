@@ -198,7 +198,7 @@ impl Options {
         }
         // Logs that are written to may take 6/16 of a shard's descriptors, and those that are read 1/16.
         let (descriptors, bounds) = (descriptors() / shards, Bounds::default());
-        let old_files_max = bounds.old_files_max.min(descriptors / 16);
+        let old_files_max = descriptors / 16;
         Options {
             me: broker.node_id,
             data: broker.data_dir.clone(),
@@ -263,7 +263,7 @@ impl Options {
             stores: width,
             cache_bytes: sizing.cache_bytes(&self.broker, store) / width,
             waiting_bytes_max: (self.journal.waiting_bytes_max as f64 * growth) as usize,
-            old_files_max: widened(self.bounds.old_files_max).min(Bounds::default().old_files_max),
+            old_files_max: widened(self.bounds.old_files_max),
             written_files_max: widened(self.bounds.written_files_max),
             is_parked: false,
         }

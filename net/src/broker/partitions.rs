@@ -34,9 +34,9 @@ use replication::role::PartitionEpoch;
 use smallvec::SmallVec;
 use tiering::archive::Archive;
 
-use crate::broker::concurrency::bounded;
+use crate::broker::concurrency::{bounded, overlapped};
 use crate::broker::context::ShardContext;
-use crate::broker::files::{discard, discarded, keep_as, remove_files, set_aside};
+use crate::broker::files::{discard, discarded, keep_as, set_aside};
 use crate::broker::log_dirs::{Twice, range_of};
 use crate::broker::lost::{Defect, Opened};
 use crate::broker::peers::Peers;
@@ -85,6 +85,9 @@ use unopened::Unopened;
 
 /// Partitions that are closed concurrently. Their syncs share commits of the file system's journal.
 const CLOSING_MAX: usize = 32;
+
+/// The partitions whose files all active shards together remove at a time. Each may take a device's thread for seconds.
+const PURGING_MAX: usize = 4;
 
 /// While more partitions of deleted topics wait for their removal, each opening removes one first. Opening is
 /// faster than removing, so a client that creates and deletes topics would fill memory and disk otherwise.
@@ -392,6 +395,7 @@ impl<E: NetEnv> Partitions<E> {
                         "a partition could not be opened yet");
                 }
                 self.open_later(id);
+                self.cx.stores.dirs.on_held_up();
                 let why: Arc<str> = error.to_string().into();
                 opening.end(Place::Short(why.clone()));
                 return Err(Unavailable::Full(why));
@@ -403,7 +407,7 @@ impl<E: NetEnv> Partitions<E> {
                         cut = ?recovered.cut, "recovered");
                 }
                 if recovered.created
-                    && let Err(error) = remove_files(env, &discarded(&dir)).await
+                    && let Err(error) = env.remove_tree(&discarded(&dir)).await
                 {
                     tracing::warn!(%id, %error, "cannot remove an earlier copy");
                 }
@@ -643,17 +647,16 @@ impl<E: NetEnv> Partitions<E> {
         }
     }
 
-    /// Closes the topic's partitions of this shard and removes their files.
-    pub(crate) async fn purge(self: &Rc<Self>, topic: TopicId) {
-        let ids: Vec<_> = {
-            let (first, last) = range_of(topic);
-            self.places.borrow().range(first..=last).map(|(id, _)| *id).collect()
-        };
-        for id in ids {
-            self.purge_one(id).await;
+    /// Closes this shard's partitions of deleted topics, and removes their files.
+    pub(crate) async fn purge(self: &Rc<Self>, topics: &[TopicId]) {
+        let mut ids = Vec::new();
+        for (first, last) in topics.iter().map(|topic| range_of(*topic)) {
+            ids.extend(self.places.borrow().range(first..=last).map(|(id, _)| *id));
         }
+        let at_once = (PURGING_MAX / self.cx.routes.width()).max(1);
+        overlapped(at_once, ids.into_iter().map(|id| self.purge_one(id))).await;
         self.cx.stores.finish_extents().await;
-        self.cx.stores.forget(topic);
+        topics.iter().for_each(|topic| self.cx.stores.forget(*topic));
     }
 
     async fn purge_one(self: &Rc<Self>, id: TopicPartition) {
@@ -663,7 +666,7 @@ impl<E: NetEnv> Partitions<E> {
         self.cx.options().metrics.health.damaged().remove(&id);
         if self.cx.stores.place(id).is_some() {
             let (dir, _) = self.cx.stores.of(id);
-            if let Err(error) = remove_files(self.cx.env(), &dir).await {
+            if let Err(error) = self.cx.env().remove_tree(&dir).await {
                 tracing::warn!(dir = %dir.display(), %error, "cannot remove a deleted topic");
             }
         }

@@ -22,9 +22,11 @@ const SWEEP_LEN_MIN: usize = 32;
 /// The kinds of work, in the order in which a move holds them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Use {
+    /// A client's read of files or of the bucket. It may take long, so it runs out before any write has to wait.
+    Scan,
     /// It may append, or change anything else that lives with the partition.
     Write,
-    /// Reads, and the promises of followers. The last writes need those to be committed.
+    /// Reads of the cache, and all work for followers. The last writes need that to be committed.
     Read,
 }
 

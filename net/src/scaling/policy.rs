@@ -42,8 +42,6 @@ const MISTAKE_WITHIN: Duration = Duration::from_secs(60);
 const FOLLOW_UP: Duration = Duration::from_secs(1);
 /// Most replicas of a shard, however idle: its rounds visit each of them. It narrows to three quarters of that.
 const REPLICAS_MAX: usize = 4_096;
-/// The same at a start, when all of them wait to be opened.
-const STARTING_REPLICAS_MAX: usize = 512;
 /// Beyond so many exceptions, those of partitions that are no longer heavy are dropped.
 const APART_LEN_MAX: usize = 256;
 
@@ -108,7 +106,7 @@ impl Policy {
             widened_at: None,
             has_shed: false,
         };
-        let width = policy.width_for(replicas, STARTING_REPLICAS_MAX);
+        let width = policy.width_for(replicas, REPLICAS_MAX);
         policy.adopt(Layout::even(width), now);
         policy
     }

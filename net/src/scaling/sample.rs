@@ -1,5 +1,5 @@
-//! Measures the active shards. A shard's *load* is the part of a core that it and its helper threads have kept busy. So a
-//! slow device is no load, and neither is another program on its core: more shards would mend neither.
+//! Measures the active shards. A shard's *load* is the part of a core that it and its helper threads have kept busy. A
+//! pinned shard is also busy while it waits for its core, because another shard has another core. A slow device is no load.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -15,6 +15,8 @@ use crate::env::NetEnv;
 pub(crate) struct Meter {
     /// The time of that sample, and the processor time until then.
     last: Cell<(Instant, Duration)>,
+    /// Its wait for its core until then, if it is pinned.
+    waited: Cell<Option<Duration>>,
     number: Cell<u64>,
     /// The connections that have sent a request, and could be served by any shard.
     connections: Cell<usize>,
@@ -51,8 +53,11 @@ fn take_own<E: NetEnv>(shard: &Shard<E>) -> ShardLoad {
     let (meter, work) = (shard.state::<Meter>(), &shard.partitions().work);
     let (now, busy) = (shard.env().now(), E::processor_time() + work.aside.get());
     let (then, before) = meter.last.replace((now, busy));
-    let load =
-        (busy - before).div_duration_f64(now.since(then).max(Duration::from_millis(1))).min(1.0);
+    let waited = E::processor_wait();
+    let wait = waited.zip(meter.waited.replace(waited)).map(|(now, then)| now.saturating_sub(then));
+    let load = (busy - before + wait.unwrap_or_default())
+        .div_duration_f64(now.since(then).max(Duration::from_millis(1)))
+        .min(1.0);
     shard.options().metrics.scaling.set_load(shard.index, load);
     let parts = work.take_parts(HEAVY / load).into_iter();
     meter.number.update(|number| number + 1);

@@ -3,6 +3,7 @@
 //! | stage | on | a partition passes when |
 //! |---|---|---|
 //! | prepare | its shard | it is in good order, has no long work, and most of its batches are flushed |
+//! | hold scans | all shards | no client reads its files or its bucket; writes still go on |
 //! | hold writes | all shards | no request that may change it is under way; new ones wait, in their order |
 //! | rest | its shard | its acks=all batches are committed, and its machine and its windows have nothing under way |
 //! | flush | its shard | its segments have all batches durably, and the journal has forgotten them |
@@ -77,7 +78,9 @@ pub(super) async fn run<E: NetEnv>(
     if step.going.is_empty() {
         return step.fates;
     }
-    let (begun, until) = (Arc::new(step.going.clone()), after(patience));
+    let begun = Arc::new(step.going.clone());
+    step.hold(Use::Scan, after(patience)).await;
+    let until = after(patience);
     step.hold(Use::Write, until).await;
     step.on_sources(Fate::Busy("rest"), until, rest).await;
     let until = after(patience + FLUSH_EACH * step.going.len() as u32);
@@ -162,7 +165,11 @@ impl<E: NetEnv> Step<'_, E> {
             shard.routes.leased()
         };
         let leased = on_each(self.shard, (0..self.shard.count).map(|to| (to, ())), hold).await;
-        let stage = if last == Use::Write { "hold writes" } else { "hold reads" };
+        let stage = match last {
+            Use::Scan => "hold scans",
+            Use::Write => "hold writes",
+            Use::Read => "hold reads",
+        };
         self.keep(Fate::Busy(stage), |id| !leased.iter().any(|it| it.contains(id)));
     }
 

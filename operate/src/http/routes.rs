@@ -1,7 +1,8 @@
 //! The paths of the operator's listener.
 //!
 //! `/metrics`: [`crate::metrics`]. `/healthz`: the process answers. `/readyz`: the controller counts
-//! this broker among those that serve, or this controller has a quorum. All else: [`crate::console`].
+//! this broker among those that serve, and it has opened its partitions, or
+//! this controller has a quorum. All else: [`crate::console`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +48,9 @@ pub fn answer(
 fn readiness(node: &Node) -> Response {
     if node.config.cluster.as_ref().is_none_or(|cluster| cluster.serves) {
         return match node.metrics.image().broker(node.config.node_id).is_some_and(|it| !it.fenced) {
+            true if node.shards.get().is_none_or(|all| node.dirs.is_opening(all.len())) => {
+                Response::text(503, "the broker is opening its partitions")
+            }
             true => Response::text(200, "the broker serves"),
             false => Response::text(503, "the broker does not serve"),
         };

@@ -211,7 +211,11 @@ impl Snapshot {
             metrics: metrics.clone(),
             requests: metrics.requests(),
             errors,
-            cluster: Cluster::of(&image, me),
+            // No election takes the partitions of a failed directory from a standalone broker.
+            cluster: Cluster::of(&image, me).map(|all| match node.config.cluster {
+                None => Cluster { offline: all.offline + node.dirs.missed() as u64, ..all },
+                Some(_) => all,
+            }),
             shards: shards.collect(),
             surveys,
             topics,

@@ -12,8 +12,8 @@ use engine::wait::{Turn, Turns, Watch};
 
 use super::uncommitted::OfShard;
 
-/// Most followers of a shard that move their log's start at a time.
-const DELETING_MAX: u64 = 8;
+/// Most followers of a shard that move their log's start at a time. They share their flushes.
+const DELETING_MAX: u64 = 1_024;
 /// Most that truncate their log at a time. Other logs' flushes wait behind theirs.
 const PREPARING_MAX: u64 = 16;
 /// Once those that wait have copied so many bytes of batches, the others fetch theirs again later.

@@ -18,11 +18,9 @@ use crate::env::Space;
 use crate::env::pool::Pool;
 use crate::iosched::IoScheduler;
 use crate::time::Instant;
-use crate::wait::Turns;
 
-/// Most calls on names and lengths that a shard runs at a time, and all shards together as long as each keeps two.
+/// Most calls on names and lengths that a shard runs at a time. They take more of a processor than of the device.
 const METADATA_CALLS_MAX: u64 = 8;
-const ALL_METADATA_CALLS_MAX: u64 = 32;
 /// The ring's operations that need no permit: two journal writes, a header, write-backs and read-ahead.
 const UNPERMITTED_MAX: u32 = 6;
 /// The most workers of a shard's ring that one device can occupy.
@@ -32,7 +30,7 @@ pub(super) const WORKERS_MAX: u32 = 3 * AT_ONCE_MAX as u32 + UNPERMITTED_MAX;
 const BUFFERED: [FsType; 3] =
     [statfs::TMPFS_MAGIC, FsType(0x8584_58f6_u32 as _), FsType(0x2fc1_2fc1)];
 
-/// File systems that answer `statfs` from memory, and whose `syncfs` reports failed writes.
+/// File systems that answer `statfs` and open known files from memory, and whose `syncfs` reports failed writes.
 const LOCAL: [FsType; 4] = [
     statfs::EXT4_SUPER_MAGIC,
     statfs::XFS_SUPER_MAGIC,
@@ -54,7 +52,7 @@ pub(super) struct Device {
     pub flushes: Quota,
     pub reads: Quota,
     /// Calls on names and lengths.
-    pub metadata: Turns,
+    metadata: Quota,
     /// Each write-back that is being started holds a clone.
     pub write_backs: Arc<()>,
     /// The same for read-ahead.
@@ -72,8 +70,9 @@ pub(super) struct Mount {
 }
 
 impl Device {
-    pub fn new(shared: &SharedDevice, shard: usize, shards: usize) -> Device {
-        let [writes, flushes, reads] = shared.users.each_ref().map(|it| Quota::new(it, shard));
+    pub fn new(shared: &SharedDevice, shard: usize) -> Device {
+        let [writes, flushes, reads, metadata] =
+            shared.users.each_ref().map(|it| Quota::new(it, shard));
         Device {
             threads: shared.threads.clone(),
             scheduler: RefCell::default(),
@@ -82,9 +81,7 @@ impl Device {
             room_until: Cell::new(Instant::ZERO),
             flushes,
             reads,
-            metadata: Turns::new(
-                (ALL_METADATA_CALLS_MAX / shards as u64).clamp(2, METADATA_CALLS_MAX),
-            ),
+            metadata: metadata.at_most(METADATA_CALLS_MAX),
             write_backs: Arc::default(),
             prefetches: Arc::default(),
             mount: OnceCell::new(),
@@ -102,15 +99,24 @@ impl Device {
     }
 
     /// Runs a call on names or lengths on one of the device's threads.
-    pub async fn run<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> T {
-        let _permit = self.metadata.take().await;
+    pub async fn run<T: Send + 'static>(
+        &self,
+        now: Instant,
+        call: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let _permit = self.metadata.take(now).await;
         self.threads.run(call).await
+    }
+
+    /// Whether its file system answers for known files from memory.
+    pub fn is_local(&self) -> bool {
+        self.mount.get().is_some_and(|mount| LOCAL.contains(&mount.kind))
     }
 
     /// The space of a log directory. A file system that may have to ask a server gives its previous answer.
     pub fn space(&self) -> Option<io::Result<Space>> {
         let mount = self.mount.get()?;
-        if LOCAL.contains(&mount.kind) {
+        if self.is_local() {
             return Some(mount.sample());
         }
         // One thread at a time asks.

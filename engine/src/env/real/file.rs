@@ -305,10 +305,9 @@ impl Drop for RealFile {
 
 impl env::File for RealFile {
     async fn close_removed(self) {
-        let device = self.device.clone();
-        let file = self.file.clone();
+        let (device, file, now) = (self.device.clone(), self.file.clone(), self.env.now());
         drop(self);
-        device.run(move || Arc::into_inner(file).map(Descriptor::close)).await;
+        device.run(now, move || Arc::into_inner(file).map(Descriptor::close)).await;
     }
 
     async fn write_some(&self, parts: Vec<Slice>, pos: u64) -> io::Result<(usize, Vec<Slice>)> {
@@ -468,13 +467,16 @@ impl env::File for RealFile {
     }
 
     async fn size(&self) -> io::Result<u64> {
+        if self.device.is_local() {
+            return Ok(self.file.metadata()?.len());
+        }
         let file = self.file.clone();
-        self.device.run(move || Ok(file.metadata()?.len())).await
+        self.device.run(self.env.now(), move || Ok(file.metadata()?.len())).await
     }
 
     async fn resize(&self, len: u64) -> io::Result<()> {
         let file = self.file.clone();
-        self.device.run(move || file.set_len(len)).await
+        self.device.run(self.env.now(), move || file.set_len(len)).await
     }
 }
 

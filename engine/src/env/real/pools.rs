@@ -25,13 +25,13 @@ const DEVICE_THREADS_MAX: usize = DEVICE_THREADS + 64;
 #[derive(Clone)]
 pub(super) struct SharedDevice {
     pub threads: Arc<Pool>,
-    /// The shards that write, that flush, and that read.
-    pub users: [Arc<Users>; 3],
+    /// The shards that write, that flush, that read, and that work on names.
+    pub users: [Arc<Users>; 4],
 }
 
 impl SharedDevice {
     fn new(threads: Arc<Pool>, shards: usize) -> SharedDevice {
-        SharedDevice { threads, users: [(); 3].map(|()| Users::new(shards)) }
+        SharedDevice { threads, users: [(); 4].map(|()| Users::new(shards)) }
     }
 }
 

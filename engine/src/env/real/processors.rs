@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
@@ -74,6 +75,17 @@ impl Claim {
     pub fn pin(self) -> io::Result<File> {
         confine(&[self.cpu]).map(|()| self.lock)
     }
+}
+
+/// The time for which this thread has waited in its run queue, if it may use one processor only. The kernel moves any
+/// other thread to an idle processor by itself.
+pub(super) fn wait_if_pinned() -> Option<Duration> {
+    let allowed = sched_getaffinity(Pid::from_raw(0)).ok()?;
+    if (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu) == Ok(true)).nth(1).is_some() {
+        return None;
+    }
+    let times = fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    times.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
 }
 
 fn confine(cpus: &[usize]) -> io::Result<()> {

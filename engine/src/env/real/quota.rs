@@ -36,12 +36,24 @@ pub(super) struct Quota {
     users: Arc<Users>,
     shard: usize,
     review_at: Cell<Instant>,
+    share_max: u64,
 }
 
 impl Quota {
     pub fn new(users: &Arc<Users>, shard: usize) -> Quota {
         let permits = Turns::new(AT_ONCE_MIN);
-        Quota { permits, users: users.clone(), shard, review_at: Cell::default() }
+        Quota {
+            permits,
+            users: users.clone(),
+            shard,
+            review_at: Cell::default(),
+            share_max: AT_ONCE_MAX,
+        }
+    }
+
+    /// The same with a smaller share for a lone user.
+    pub fn at_most(self, share_max: u64) -> Quota {
+        Quota { share_max, ..self }
     }
 
     pub async fn take(&self, now: Instant) -> Turn {
@@ -49,7 +61,8 @@ impl Quota {
             self.review_at.set(now.after(REVIEW_EVERY));
             self.users.0[self.shard].store(now.after(USER_FOR).nanos(), Relaxed);
             let users = self.users.0.iter().filter(|until| until.load(Relaxed) > now.nanos());
-            self.permits.resize((AT_ONCE_MAX / users.count() as u64).max(AT_ONCE_MIN));
+            self.permits
+                .resize((AT_ONCE_MAX / users.count() as u64).clamp(AT_ONCE_MIN, self.share_max));
         }
         self.permits.take().await
     }

@@ -12,7 +12,8 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::fcntl::{
-    FallocateFlags, FcntlArg, OFlag, PosixFadviseAdvice, fallocate, fcntl, posix_fadvise,
+    AT_FDCWD, FallocateFlags, FcntlArg, OFlag, OpenHow, PosixFadviseAdvice, ResolveFlag, fallocate,
+    fcntl, openat2, posix_fadvise,
 };
 use nix::libc;
 use nix::unistd::{SysconfVar, sysconf};
@@ -34,6 +35,24 @@ pub(super) fn open(path: &Path, how: Open) -> io::Result<File> {
     // the file keeps the same promises.
     let _ = fcntl(&file, FcntlArg::F_SETFL(OFlag::O_NOATIME));
     Ok(file)
+}
+
+/// Opens a file of a local file system whose whole path the kernel has in memory. Never waits. `None` says nothing about
+/// the file: [`open`] has the answer then.
+pub(super) fn open_cached(path: &Path, how: Open) -> Option<io::Result<File>> {
+    let access = match how {
+        Open::Read => OFlag::O_RDONLY,
+        Open::Write => OFlag::O_RDWR,
+        Open::Create | Open::Direct => return None,
+    };
+    let how = OpenHow::new()
+        .flags(access | OFlag::O_CLOEXEC | OFlag::O_NOATIME)
+        .resolve(ResolveFlag::from_bits_retain(libc::RESOLVE_CACHED));
+    match openat2(AT_FDCWD, path, how) {
+        Ok(opened) => Some(Ok(opened.into())),
+        Err(Errno::ENOENT) => Some(Err(Errno::ENOENT.into())),
+        Err(_) => None,
+    }
 }
 
 /// Waits for the file's direct writes, also for those that a killed process has left in its ring.

@@ -90,7 +90,7 @@ impl Round {
                 (self.reads[at].spec, bytes, is_first.then_some(until), reader.clone())
             };
             let items = granted.iter().map(item).collect();
-            let parts = shard.scatter_for(Use::Read, items, |it| it.0.id, read).await;
+            let parts = shard.scatter_for(Use::Scan, items, |it| it.0.id, read).await;
             granted.iter().zip(parts).for_each(|(grant, part)| self.reads[grant.at].part = part);
         }
     }

@@ -16,7 +16,7 @@ use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use super::Partitions;
 use super::proof::{Progress, Unproven};
 use super::table::Place;
-use crate::broker::files::{Kept, Proven, discard, remove_files};
+use crate::broker::files::{Kept, Proven, discard};
 use crate::broker::holdings::Holdings;
 use crate::broker::log_dirs::topic_dir;
 use crate::env::NetEnv;
@@ -208,7 +208,7 @@ impl<E: NetEnv> Partitions<E> {
         if is_replica && !is_in_sync {
             return Ok(unsynced);
         }
-        remove_files(env, &copy.dir).await.map(|()| Outcome::Removed)
+        env.remove_tree(&copy.dir).await.map(|()| Outcome::Removed)
     }
 
     /// Checks that no unclean election has dropped the last of a copy's `committed` records.

@@ -14,7 +14,7 @@ use engine::ids::{BrokerEpoch, TopicPartition};
 use engine::log::moving::{has_mark, remove_mark, unfinished};
 
 use crate::broker::context::ShardContext;
-use crate::broker::files::{discard, remove_files, size};
+use crate::broker::files::{discard, size};
 use crate::broker::log_dirs::partition_dir;
 pub use crate::broker::partitions::pending_moves::{Move, Moves};
 use crate::broker::partitions::{Partitions, Unavailable};
@@ -75,7 +75,7 @@ async fn work<E: NetEnv>(partitions: Rc<Partitions<E>>) {
         // A move that failed may have left it closed.
         partitions.open_later(id);
         let copy = unfinished(&partition_dir(&dirs[begun.to].path, id));
-        if let Err(error) = remove_files(partitions.cx.env(), &copy).await {
+        if let Err(error) = partitions.cx.env().remove_tree(&copy).await {
             tracing::warn!(copy = %copy.display(), %error, "cannot remove a partial copy of a log");
         }
         let mut all = moves.all.borrow_mut();
@@ -110,7 +110,7 @@ async fn carry_out<E: NetEnv>(
             discard(env, &old).await?;
         }
     }
-    remove_files(env, &unfinished(&to)).await?;
+    env.remove_tree(&unfinished(&to)).await?;
     let copy = partition.log().begin_moving(&to, begun.progress.clone()).await?;
     let mut copy = copy.keeping_reserve(stores.shared(begun.to).disk.clone());
     let pace = async |bytes| throttle(&partitions.cx, begun, bytes).await;

@@ -1,7 +1,6 @@
 //! Small partition queries, as data that crosses lanes. The admin APIs send them to the shard that
 //! owns the partition.
 
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use engine::producers::ActiveProducer;
 use engine::time::Timestamp;
 use replication::{Isolation, Partition};
 
+use crate::broker::concurrency::overlapped;
 use crate::broker::deadline::in_time;
 use crate::broker::moves::{self, Move};
 use crate::broker::partitions::{Partitions, Unavailable};
@@ -23,6 +23,12 @@ use crate::limits::Tenant;
 
 /// Longest wait of a request's queries for the device.
 const SYNC_WAIT_MAX: Duration = Duration::from_millis(20);
+/// Longest wait of a request for the sizes of logs that are being recovered. The status must answer meanwhile.
+const RECOVERY_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Most deletions of a request that run at a time. They share their flushes, and the logs bound the files that they open.
+const DELETIONS_MAX: usize = 1_024;
+/// The same for queries that may need the bucket or the controller.
+const BUCKET_QUERIES_MAX: usize = 16;
 
 /// A query about one partition, or a small operation on it.
 #[derive(Clone, Debug)]
@@ -160,6 +166,11 @@ impl Query {
         }
     }
 
+    /// Whether it may read old records.
+    pub(crate) fn is_search(&self) -> bool {
+        matches!(self, Query::FindOffset { point: Point::Time(_) | Point::MaxTimestamp, .. })
+    }
+
     /// Whether the answer depends on what the leader knows: the high watermark, or the end of its epoch.
     fn is_for_leader(&self) -> bool {
         matches!(
@@ -171,7 +182,7 @@ impl Query {
 
 /// Lets queries by the high watermark see the records that were acknowledged with acks=1 before them. The journal
 /// lingers over those while nobody waits. A slow device delays all of `asks` once, by [`SYNC_WAIT_MAX`].
-pub(crate) async fn await_syncs<E: NetEnv>(partitions: &Partitions<E>, asks: &[Query]) {
+async fn await_syncs<E: NetEnv>(partitions: &Partitions<E>, asks: &[Query]) {
     let asks = asks.iter().filter(|ask| match ask {
         Query::FindOffset { point, .. } => {
             matches!(point, Point::Latest | Point::MaxTimestamp | Point::Time(_))
@@ -191,24 +202,38 @@ pub(crate) async fn await_syncs<E: NetEnv>(partitions: &Partitions<E>, asks: &[Q
     }
 }
 
-/// Whether a query may have to wait for the bucket.
-pub(crate) fn may_ask_bucket<E: NetEnv>(partitions: &Partitions<E>, ask: &Query) -> bool {
-    matches!(ask, Query::FindOffset { point: Point::Time(_) | Point::MaxTimestamp, .. })
-        && partitions.archive().has(ask.partition())
-}
-
-/// Runs several of these queries at a time, and returns the results in their order.
-pub(crate) async fn tell_side_by_side<E: NetEnv>(
+/// Runs the queries of one request, and returns the results in their order. Those that wait for a device or a bucket overlap.
+pub(crate) async fn tell_all<E: NetEnv>(
     partitions: &Rc<Partitions<E>>,
     asks: Vec<Query>,
 ) -> Vec<QueryResult> {
-    let each = asks.into_iter().map(|ask| -> tiering::Wait<'_, Result<_, Infallible>> {
-        Box::pin(async move {
-            partitions.cx.env().turn().await;
-            Ok(tell(partitions, ask).await)
-        })
-    });
-    let Ok(told) = tiering::try_all(each).await;
+    await_syncs(partitions, &asks).await;
+    let is_deletion = |ask: &Query| matches!(ask, Query::DeleteBefore { .. });
+    let may_ask_bucket = |ask: &Query| {
+        (ask.is_search() || is_deletion(ask)) && partitions.archive().has(ask.partition())
+    };
+    let at_once = match asks.iter().any(may_ask_bucket) {
+        true => Some(BUCKET_QUERIES_MAX),
+        false => asks.iter().any(is_deletion).then_some(DELETIONS_MAX),
+    };
+    let (cx, sizes_until) = (&partitions.cx, partitions.cx.env().now().after(RECOVERY_WAIT_MAX));
+    let tell = async |ask| {
+        cx.env().turn().await;
+        match ask {
+            Query::Size(id) if !partitions.is_open(id) && cx.stores.dirs.is_opening(cx.count) => {
+                let told = in_time(cx, Some(sizes_until), Box::pin(tell(partitions, ask))).await;
+                told.unwrap_or(QueryResult::Size(Err(Unavailable::NotLeader)))
+            }
+            ask => tell(partitions, ask).await,
+        }
+    };
+    if let Some(at_once) = at_once {
+        return Box::pin(overlapped(at_once, asks.into_iter().map(&tell))).await;
+    }
+    let mut told = Vec::with_capacity(asks.len());
+    for ask in asks {
+        told.push(tell(ask).await);
+    }
     told
 }
 

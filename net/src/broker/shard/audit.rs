@@ -19,7 +19,7 @@ use engine::wait::Watch;
 use futures_lite::future;
 
 use crate::broker::deadline::in_time;
-use crate::broker::files::{Kept, remove_files, size};
+use crate::broker::files::{Kept, size};
 use crate::broker::holdings::Holdings;
 use crate::broker::log_dirs::{copies, topic_dir};
 use crate::broker::shard::Shard;
@@ -273,7 +273,7 @@ async fn discard_one<E: NetEnv>(shard: &Shard<E>, copy: &UnusedCopy) -> io::Resu
         let work = async move |owner: &Shard<E>| owner.partitions().discard_stray(id, &dir).await;
         return shard.on_owner(id, work).await;
     }
-    remove_files(shard.env(), &dir).await?;
+    shard.env().remove_tree(&dir).await?;
     shard.options().metrics.health.unreleased().remove(&dir);
     shard.env().sync_dir(dir.parent().unwrap_or(&dir)).await.map(|()| true)
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use coordinator::controller::Request;
 use engine::env::Queue;
@@ -9,7 +10,7 @@ use engine::ids::TopicId;
 use futures_lite::future;
 
 use crate::broker::cleaner;
-use crate::broker::files::remove_files;
+use crate::broker::concurrency::overlapped;
 use crate::broker::inventory;
 use crate::broker::log_dirs::topic_dir;
 use crate::broker::maintenance::{self, CHORES_EVERY_MIN};
@@ -34,6 +35,8 @@ pub(crate) fn begin<E: NetEnv>(shard: &Shard<E>) {
 
 /// Most purged topics that the controller has not heard of. Until then they count against further deletions.
 const UNREPORTED_MAX: usize = 1_000;
+/// The directories of topics that are removed at a time.
+const REMOVING_MAX: usize = 4;
 
 /// Removes the remains of deleted topics on all shards, and reports that to the controller. Runs on
 /// shard 0, whenever the image has topics to purge.
@@ -49,9 +52,7 @@ pub(crate) async fn purge<E: NetEnv>(shard: Shard<E>) {
         let next = image.offset().value() + 1;
         drop(image);
         for some in topics.chunks(UNREPORTED_MAX) {
-            for &topic in some {
-                purge_one(&shard, topic).await;
-            }
+            purge_everywhere(&shard, some).await;
             let broker = shard.options().me;
             shard.control(Request::PurgedTopics { broker, topics: some.to_vec() }).await;
         }
@@ -64,41 +65,30 @@ pub(crate) async fn purge<E: NetEnv>(shard: Shard<E>) {
     }
 }
 
-async fn purge_one<E: NetEnv>(shard: &Shard<E>, topic: TopicId) {
+async fn purge_everywhere<E: NetEnv>(shard: &Shard<E>, topics: &[TopicId]) {
+    let all = Arc::<[TopicId]>::from(topics);
     let purge = async move |shard: &Shard<E>| {
-        shard.partitions().purge(topic).await;
-        shard.routes.forget(topic);
+        shard.partitions().purge(&all).await;
+        all.iter().for_each(|topic| shard.routes.forget(*topic));
     };
-    let calls: Vec<_> = shard.others().map(|other| shard.call(other, purge)).collect();
+    let calls: Vec<_> = shard.others().map(|other| shard.call(other, purge.clone())).collect();
     purge(shard).await;
     for call in calls {
         call.answer().await;
     }
     for (data, _) in shard.stores.usable() {
-        remove_topic(shard, data, topic).await;
+        let each = topics.iter().map(|topic| remove_topic(shard.env(), data, *topic));
+        let mut outcomes = overlapped(REMOVING_MAX, each).await;
+        outcomes.push(shard.env().sync_dir(data).await);
+        if let Some(error) = outcomes.into_iter().find_map(Result::err) {
+            tracing::warn!(dir = %data.display(), %error, "cannot remove a deleted topic's directory");
+        }
     }
 }
 
 /// Removes the directory of a deleted topic with whatever partitions an earlier run left in it.
-async fn remove_topic<E: NetEnv>(shard: &Shard<E>, data: &Path, topic: TopicId) {
-    let dir = topic_dir(data, topic);
-    let removed = async {
-        shard.env().remove_if_there(&inventory::path(data, topic)).await?;
-        shard.env().remove_if_there(&inventory::extents_path(data, topic)).await?;
-        let entries = match shard.env().list(&dir).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            entries => entries?,
-        };
-        for entry in entries {
-            match entry.is_dir {
-                true => remove_files(shard.env(), &dir.join(entry.name)).await?,
-                false => shard.env().remove(&dir.join(entry.name)).await?,
-            }
-        }
-        shard.env().remove_dir(&dir).await?;
-        shard.env().sync_dir(data).await
-    };
-    if let Err(error) = removed.await {
-        tracing::warn!(dir = %dir.display(), %error, "cannot remove a deleted topic's directory");
-    }
+async fn remove_topic<E: NetEnv>(env: &E, data: &Path, topic: TopicId) -> io::Result<()> {
+    env.remove_if_there(&inventory::path(data, topic)).await?;
+    env.remove_if_there(&inventory::extents_path(data, topic)).await?;
+    env.remove_tree(&topic_dir(data, topic)).await
 }

@@ -4,6 +4,7 @@ use coordinator::quorum::Status;
 
 use crate::broker::context::Voters;
 use crate::broker::query::{self, Query, QueryResult};
+use crate::broker::routes::Use;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
@@ -26,19 +27,9 @@ impl<E: NetEnv> Shard<E> {
 
     /// Queries partitions of any shard, one message per shard. Results are in query order.
     pub async fn ask(&self, asks: Vec<Query>) -> Vec<QueryResult> {
-        let tell = async |shard: &Shard<E>, asks: Vec<Query>| {
-            query::await_syncs(shard.partitions(), &asks).await;
-            if asks.iter().any(|ask| query::may_ask_bucket(shard.partitions(), ask)) {
-                return query::tell_side_by_side(shard.partitions(), asks).await;
-            }
-            let mut told = Vec::with_capacity(asks.len());
-            for ask in asks {
-                told.push(query::tell(shard.partitions(), ask).await);
-                shard.env().turn().await;
-            }
-            told
-        };
-        self.scatter(asks, |ask| ask.partition(), tell).await
+        let tell = async |shard: &Shard<E>, asks| query::tell_all(shard.partitions(), asks).await;
+        let how = if asks.iter().any(Query::is_search) { Use::Scan } else { Use::Write };
+        self.scatter_for(how, asks, |ask| ask.partition(), tell).await
     }
 
     /// The first failure that any shard has noticed on the device of a log directory. Each

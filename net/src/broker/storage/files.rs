@@ -15,9 +15,9 @@ pub(crate) fn discarded(dir: &Path) -> PathBuf {
 /// name: a log without its oldest segments would look like one whose records were deleted.
 pub(crate) async fn discard<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
     let discarded = discarded(dir);
-    remove_files(env, &discarded).await?;
+    env.remove_tree(&discarded).await?;
     rename(env, dir, &discarded).await?;
-    remove_files(env, &discarded).await
+    env.remove_tree(&discarded).await
 }
 
 /// A copy that was set aside while its replica is rebuilt. The name of its directory says all this, because a full
@@ -92,19 +92,6 @@ async fn rename<E: Env>(env: &E, from: &Path, to: &Path) -> io::Result<()> {
     }
     let Some(above) = from.parent() else { return Ok(()) };
     patiently(env, async || env.sync_dir(above).await).await
-}
-
-/// Removes a directory of files (one level deep). A missing directory is not an error.
-pub(crate) async fn remove_files<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
-    let entries = match env.list(dir).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
-    };
-    for entry in entries {
-        env.remove(&dir.join(entry.name)).await?;
-        env.turn().await;
-    }
-    env.remove_dir(dir).await
 }
 
 #[cfg(test)]

@@ -27,10 +27,11 @@ use engine::log::moving::{has_mark, unfinished};
 use engine::log::recovery::Expected;
 use engine::log::{Bounds, Log, OpenError, Recovered, Shared, Volume};
 use engine::store::Share;
+use engine::time::Instant;
 use engine::{Store, StoreOptions};
 
 use crate::broker::extents::Extents;
-use crate::broker::files::{discarded, remove_files};
+use crate::broker::files::discarded;
 use crate::broker::inventory;
 use crate::broker::storage::losses::{Loss, Losses};
 use crate::metrics::health::DirHealth;
@@ -89,6 +90,12 @@ impl LogDir {
     /// The work that its logs have given its disk since the start.
     pub fn disk_totals(&self) -> Totals {
         self.volume.scheduler().totals()
+    }
+
+    /// The same with the time until `now` of the writes in flight.
+    pub(crate) fn disk_totals_at(&self, now: Instant) -> Totals {
+        self.volume.scheduler().count_until(now);
+        self.disk_totals()
     }
 
     /// Its progress and that of its scrubber. No request takes this lock on its way to a log.
@@ -164,6 +171,10 @@ pub struct LogDirs {
     pub(crate) losses: Losses,
     /// Partitions whose copy was lost with its directory and is not rebuilt yet.
     missed: AtomicUsize,
+    /// The same by their ids.
+    missed_ids: Mutex<BTreeSet<TopicPartition>>,
+    /// A partition could not be opened for lack of space, descriptors or a bucket. That may last.
+    is_held_up: AtomicBool,
     /// Shards that have looked at all of their partitions.
     looked: AtomicUsize,
 }
@@ -171,7 +182,7 @@ pub struct LogDirs {
 impl LogDirs {
     /// `all` lists every directory that the broker ever had. The first holds the metadata.
     pub fn new(all: Vec<LogDir>) -> LogDirs {
-        let (losses, missed, looked) = Default::default();
+        let (losses, missed, missed_ids, is_held_up, looked) = Default::default();
         LogDirs {
             all,
             lacks: false,
@@ -180,6 +191,8 @@ impl LogDirs {
             metadata: None,
             losses,
             missed,
+            missed_ids,
+            is_held_up,
             looked,
         }
     }
@@ -209,6 +222,29 @@ impl LogDirs {
     /// earlier does not know.
     pub fn is_whole(&self, shards: usize) -> bool {
         self.has_looked(shards) && self.missed.load(Ordering::Acquire) == 0
+    }
+
+    /// Whether some of the `shards` are still at work on opening the partitions that they had at the start.
+    pub fn is_opening(&self, shards: usize) -> bool {
+        !self.has_looked(shards) && !self.is_held_up.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn on_held_up(&self) {
+        self.is_held_up.store(true, Ordering::Release);
+    }
+
+    /// The number of the partitions whose copy was lost with its directory, and is not rebuilt yet.
+    pub fn missed(&self) -> usize {
+        self.missed.load(Ordering::Acquire)
+    }
+
+    /// Whether a partition is one of those.
+    pub(crate) fn misses(&self, id: TopicPartition) -> bool {
+        self.missed() > 0 && self.missed_ids().contains(&id)
+    }
+
+    fn missed_ids(&self) -> MutexGuard<'_, BTreeSet<TopicPartition>> {
+        self.missed_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether all `shards` have opened the partitions that they had at the start, or found out why they cannot.
@@ -364,7 +400,7 @@ impl<E: Env> Stores<E> {
                 if !is_whole {
                     // The partition was moving here, or being removed, when the process ended.
                     for partial in [unfinished(&here), discarded(&here)] {
-                        if let Err(error) = remove_files(env, &partial).await {
+                        if let Err(error) = env.remove_tree(&partial).await {
                             tracing::warn!(%id, %error, "cannot remove a partial partition copy");
                         }
                     }
@@ -629,6 +665,7 @@ impl<E: Env> Stores<E> {
     pub fn leave(&self, id: TopicPartition) {
         self.take(id);
         if self.missed.borrow_mut().get_mut(&id).is_some_and(std::mem::take) {
+            self.dirs.missed_ids().remove(&id);
             self.dirs.missed.fetch_sub(1, Ordering::AcqRel);
         }
     }
@@ -682,6 +719,7 @@ impl<E: Env> Stores<E> {
     /// The copy is gone, or its directory has failed.
     fn miss(&self, id: TopicPartition) {
         if self.missed.borrow_mut().insert(id, true) != Some(true) {
+            self.dirs.missed_ids().insert(id);
             self.dirs.missed.fetch_add(1, Ordering::AcqRel);
         }
     }

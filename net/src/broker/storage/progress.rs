@@ -140,7 +140,7 @@ pub(crate) async fn watch<E: Env>(
                 progress.state = DirState::Healthy;
             }
             publish(dir, &progress);
-            dir.health().disk_use = samples.add(env.now(), dir.disk_totals());
+            dir.health().disk_use = samples.add(env.now(), dir.disk_totals_at(env.now()));
             tell(progress.state);
             if let Some(probed) = probed {
                 break probed.written;
