@@ -20,6 +20,7 @@ mod replicas;
 pub mod retry;
 mod synced;
 pub mod view;
+pub mod witnesses;
 
 /// The available measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -36,6 +36,7 @@ mod histogram;
 mod history;
 mod hosts;
 mod idle;
+mod jobs;
 mod latency;
 mod link;
 mod load;
@@ -95,6 +96,8 @@ enum Command {
     Bulk(Box<acks::bulk::Args>),
     /// Kafka's Java clients on everyday workloads, for each ack mode, also on Apache Kafka, with a report
     Matrix(matrix::Args),
+    /// Jobs beside the steady path, such as deletions, lookups, reassignments and restarts, also on Apache Kafka
+    Jobs(jobs::Args),
     /// Count the allocations, task polls and instructions of a Produce and a Fetch
     Counts(counts::Args),
     /// Write the report of an `acks` run again, from its run.json
@@ -155,6 +158,7 @@ fn main() -> ExitCode {
         Command::Acks(args) => acks::run(&args),
         Command::Bulk(args) => acks::bulk::run(*args),
         Command::Matrix(args) => matrix::run(&args),
+        Command::Jobs(args) => jobs::run(&args),
         Command::Counts(args) => counts::run(&args),
         Command::Report(args) => acks::report(&args),
         Command::Compare(args) => regression::run(&args),

@@ -272,7 +272,15 @@ pub fn produce_request<'a>(
     }
 }
 
-/// Its frame.
+/// Writes a batch `count` times to the first partition with acks=all, and waits for each answer.
+pub fn write_in_turn(topic: &Topic, batch: &[u8], count: usize) -> Result<(), PerfError> {
+    let mut client = broker::connect(&topic.leaders[0])?;
+    let version = topic.version_of::<ProduceRequest<'_>>(&client, 12)?;
+    let request = produce_request(topic, 0, Acks::All, batch);
+    (0..count).try_for_each(|_| first_error(&client.call_in(&request, version)?))
+}
+
+/// The frame of a [`produce_request`].
 pub fn produce_frame(topic: &Topic, index: i32, acks: Acks, batch: &[u8], version: i16) -> Vec<u8> {
     let request = produce_request(topic, index, acks, batch);
     encode_request(&request, version, 0, Some(CLIENT_ID)).into_bytes()

@@ -15,6 +15,7 @@ use crate::report::Report;
 use crate::tables::stall;
 use crate::{row, units};
 
+mod background;
 mod cluster;
 mod frozen;
 pub mod loop_disk;
@@ -43,6 +44,12 @@ pub enum Name {
     KilledLeader,
     /// Each broker is shut down cleanly and restarted, one after the other.
     RollingRestart,
+    /// A follower has lost 512 MiB of another topic, and copies them again.
+    Rebuild,
+    /// All brokers compact 512 MiB of another topic.
+    Compaction,
+    /// The leader uploads 512 MiB of another topic to a directory.
+    Uploads,
     /// The second of two log directories, on a loop device, is frozen for 5 s. Needs root.
     FrozenDisk,
 }
@@ -96,7 +103,14 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         return Err(PerfError::Usage("--rate is at least 100, and --seconds at least 1".into()));
     }
     let names = if args.names.is_empty() { Name::value_variants() } else { &args.names };
-    let on_three = [Name::SlowFollower, Name::KilledLeader, Name::RollingRestart];
+    let on_three = [
+        Name::SlowFollower,
+        Name::KilledLeader,
+        Name::RollingRestart,
+        Name::Rebuild,
+        Name::Compaction,
+        Name::Uploads,
+    ];
     let (three, one): (Vec<Name>, Vec<Name>) = names
         .iter()
         .filter(|name| **name != Name::FrozenDisk)

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use net::client::Client;
 use net::wire::ErrorCode;
-use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
 use net::wire::describe_configs::RESOURCE_GROUP;
 use net::wire::find_coordinator::GROUP;
 use net::wire::produce::{ProduceRequest, ProduceResponse};
@@ -151,20 +150,6 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     Ok(())
 }
 
-fn set(
-    client: &mut Client,
-    resource: (i8, &str),
-    name: &str,
-    value: &str,
-) -> Result<(), PerfError> {
-    let configs = vec![ChangedEntry { name, config_operation: SET, value: Some(value) }].into();
-    let resources =
-        vec![Change { resource_type: resource.0, resource_name: resource.1, configs }].into();
-    let response =
-        client.call(&IncrementalAlterConfigsRequest { resources, validate_only: false })?;
-    response.responses.iter().try_for_each(|it| accepted(format!("setting {name}"), it.error_code))
-}
-
 impl Subject {
     fn start(args: &Args, wanted: &Wanted) -> Result<Subject, PerfError> {
         let system = System::start(wanted, &args.ways, 1)?;
@@ -183,7 +168,7 @@ impl Subject {
         coordinator::find(&mut client, GROUP, "perf-share")?;
         if args.unsynced {
             let offsets = (net::wire::describe_configs::RESOURCE_TOPIC, "__consumer_offsets");
-            set(&mut client, offsets, "flush.messages", &i64::MAX.to_string())?;
+            topic::configure(&mut client, offsets, "flush.messages", &i64::MAX.to_string())?;
         }
         Ok(Subject {
             system,
@@ -197,7 +182,7 @@ impl Subject {
     /// Lets a new group work through the backlog. Fails if a record is delivered twice or passed over.
     fn turn(&self, args: &Args, members: u16) -> Result<Turn, PerfError> {
         let group = format!("perf-share-{}", self.groups.fetch_add(1, Ordering::Relaxed));
-        set(
+        topic::configure(
             &mut self.system.connect()?,
             (RESOURCE_GROUP, &group),
             "share.auto.offset.reset",

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use engine::ids::TopicId;
 use net::client::{Client, ClientError};
+use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
 use net::wire::create_topics::{self, CreateTopicsRequest, RequestConfig};
 use net::wire::delete_topics::{self, DeleteTopicsRequest};
 use net::wire::fetch::FetchRequest;
@@ -229,6 +230,21 @@ pub fn find(client: &mut Client, name: &str) -> Result<Option<Topic>, PerfError>
         .enumerate()
         .map_while(|(i, (partition, leader))| (partition == i as i32).then_some(leader));
     Ok(Some(Topic { name: name.to_owned(), id: found.topic_id, leaders: in_order.collect() }))
+}
+
+/// Changes one setting of a `resource`, which is a type and a name.
+pub fn configure(
+    client: &mut Client,
+    resource: (i8, &str),
+    name: &str,
+    value: &str,
+) -> Result<(), PerfError> {
+    let configs = vec![ChangedEntry { name, config_operation: SET, value: Some(value) }].into();
+    let resources =
+        vec![Change { resource_type: resource.0, resource_name: resource.1, configs }].into();
+    let response =
+        client.call(&IncrementalAlterConfigsRequest { resources, validate_only: false })?;
+    response.responses.iter().try_for_each(|it| accepted(format!("setting {name}"), it.error_code))
 }
 
 /// Removes a topic, where the broker can.

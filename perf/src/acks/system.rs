@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -287,6 +288,11 @@ impl System {
         &self.addresses[0]
     }
 
+    /// Where its nodes listen, in the order of their ids, which begin at 1.
+    pub fn addresses(&self) -> &[String] {
+        &self.addresses
+    }
+
     /// Where it listens with TLS, if it was started with a key store.
     pub fn secure_address(&self) -> Option<&str> {
         self.secure_address.as_deref()
@@ -347,23 +353,33 @@ impl System {
 
     /// Stops its nodes with SIGTERM, and waits for them. An instrumented binary writes its profile only then.
     pub fn stop(mut self) {
-        for node in &mut self.nodes {
+        self.stop_nodes(0..self.nodes.len());
+    }
+
+    /// The same for some of its nodes, which can be started again.
+    pub fn stop_nodes(&mut self, which: Range<usize>) {
+        let (nodes, begun) = (&mut self.nodes[which], Instant::now());
+        for node in &*nodes {
             let _ = kill(Pid::from_raw(node.child.id() as i32), Signal::SIGTERM);
         }
-        let begun = Instant::now();
         let runs = |node: &mut Process| matches!(node.child.try_wait(), Ok(None));
-        while self.nodes.iter_mut().any(runs) && begun.elapsed() < PATIENCE {
+        while nodes.iter_mut().any(runs) && begun.elapsed() < PATIENCE {
             thread::sleep(LOOK);
         }
+        nodes.iter_mut().for_each(Process::end);
     }
 
     /// Starts it again after [`System::kill`], and waits until it serves.
     pub fn restart(&mut self) -> Result<(), PerfError> {
-        for node in &mut self.nodes {
+        self.start_nodes(0..self.nodes.len())
+    }
+
+    /// The same for some of its nodes.
+    pub fn start_nodes(&mut self, which: Range<usize>) -> Result<(), PerfError> {
+        for at in which {
+            let node = &mut self.nodes[at];
             node.child = spawn(&node.line, &node.environment, &node.output)?;
-        }
-        if !self.nodes.is_empty() {
-            self.pids = self.nodes.iter().map(|node| node.child.id()).collect();
+            self.pids[at] = node.child.id();
         }
         self.wait()
     }

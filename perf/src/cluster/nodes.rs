@@ -98,6 +98,11 @@ impl Nodes {
         self.data.path()
     }
 
+    /// The log directory of a node.
+    pub fn log_dir(&self, id: i32) -> &Path {
+        &self.node(id).data
+    }
+
     /// Where a broker serves clients.
     pub fn address(&self, id: i32) -> String {
         format!("127.0.0.1:{}", self.node(id).ports[0])

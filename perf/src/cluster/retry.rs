@@ -97,7 +97,17 @@ impl Writing {
 impl Writer {
     /// A client that writes to a partition, of which `leader` is believed to be the leader.
     pub fn new(nodes: &Nodes, topic: &Topic, partition: i32, leader: i32) -> Writer {
-        let addresses: Vec<_> = BROKERS.iter().map(|&id| (id, nodes.address(id))).collect();
+        let addresses = BROKERS.iter().map(|&id| (id, nodes.address(id))).collect();
+        Writer::among(addresses, topic, partition, leader)
+    }
+
+    /// The same among the brokers with these ids and addresses.
+    pub fn among(
+        addresses: Vec<(i32, String)>,
+        topic: &Topic,
+        partition: i32,
+        leader: i32,
+    ) -> Writer {
         Writer {
             topic: topic.clone(),
             partition,

@@ -1,5 +1,6 @@
 //! Reads the cluster's metadata and administers its topics.
 
+use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -122,6 +123,15 @@ pub fn partitions(client: &mut Client, name: &str) -> Result<Vec<PartitionView>,
     Ok(seen.into_iter().map(|(_, seen)| seen).collect())
 }
 
+/// Waits until the broker `ask` has all brokers in sync for each partition of a topic.
+pub fn until_in_sync(nodes: &Nodes, topic: &Topic, ask: i32) -> Result<(), PerfError> {
+    let mut client = nodes.connect(ask)?;
+    until("all replicas in sync", || {
+        let seen = partitions(&mut client, &topic.name)?;
+        Ok(seen.iter().all(|one| one.isr.len() == BROKERS.len()).then_some(()))
+    })
+}
+
 /// Puts the replicas of a partition in another order, or on other brokers.
 pub fn reassign(
     client: &mut Client,
@@ -129,9 +139,20 @@ pub fn reassign(
     partition: i32,
     replicas: &[i32],
 ) -> Result<(), PerfError> {
-    let replicas = Some(replicas.to_vec().into());
-    let partition = ReassignablePartition { partition_index: partition, replicas };
-    let topics = vec![ReassignableTopic { name, partitions: vec![partition].into() }];
+    reassign_all(client, name, [(partition, replicas.to_vec())].into_iter())
+}
+
+/// The same for many partitions, each with its replicas.
+pub fn reassign_all(
+    client: &mut Client,
+    name: &str,
+    placed: impl Iterator<Item = (i32, Vec<i32>)>,
+) -> Result<(), PerfError> {
+    let partitions = placed.map(|(partition_index, replicas)| ReassignablePartition {
+        partition_index,
+        replicas: Some(replicas.into()),
+    });
+    let topics = vec![ReassignableTopic { name, partitions: partitions.collect() }];
     let request = AlterPartitionReassignmentsRequest {
         topics: topics.into(),
         timeout_ms: TIMEOUT_MS,
@@ -149,7 +170,16 @@ pub fn reassign(
 
 /// Has the first replica of a partition lead it.
 pub fn prefer(client: &mut Client, name: &str, partition: i32) -> Result<(), PerfError> {
-    let named = TopicPartitions { topic: name, partitions: vec![partition].into() };
+    prefer_all(client, name, partition..partition + 1)
+}
+
+/// The same for many partitions.
+pub fn prefer_all(
+    client: &mut Client,
+    name: &str,
+    partitions: Range<i32>,
+) -> Result<(), PerfError> {
+    let named = TopicPartitions { topic: name, partitions: partitions.collect() };
     let request = ElectLeadersRequest {
         election_type: PREFERRED,
         topic_partitions: Some(vec![named].into()),
