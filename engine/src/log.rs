@@ -278,6 +278,8 @@ pub(crate) struct Inner<E: Env> {
     pub committed: Cell<Offset>,
     /// Present while it may keep its active segment open for writes.
     pub claim: RefCell<Option<Claim<E>>>,
+    /// Counts it among the logs of its store.
+    pub _counted: Rc<()>,
     /// The slabs of the cache that hold its batches have clones.
     pub readers: Rc<RefCell<Readers>>,
     /// Tracks the tasks that work for this log.

@@ -18,6 +18,8 @@ mod costly;
 #[path = "../fuzz/entries.rs"]
 #[expect(dead_code, reason = "the decoders have tests of their own")]
 mod entries;
+#[path = "simulated/failed_dir.rs"]
+mod failed_dir;
 #[path = "wire/frames.rs"]
 mod frames;
 #[path = "simulated/invalid_text.rs"]

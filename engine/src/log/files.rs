@@ -1,15 +1,15 @@
 //! Bounds the files that the logs of a shard keep open. A shard may have more logs than the process
 //! has descriptors.
 //!
-//! A file that was only read can be closed at once. A file that was written must be flushed first:
-//! the system may forget a failed write-back when the last descriptor is closed. So a log that is
+//! A file that was only read can be closed at once. Readers also borrow the descriptors of the logs that are not being written.
+//! A file that was written must be flushed first: the system may forget a failed write-back when the last descriptor is closed. So a log that is
 //! written to holds a *claim*, and [`Bounds::written_files_max`] limits the claims. A writer that finds
 //! none free takes that of a quiet log, and waits for that log's flush ([`Log::claim_file`]).
 //!
 //! [`Bounds::written_files_max`]: super::Bounds::written_files_max
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io;
 use std::rc::{Rc, Weak};
 
@@ -29,8 +29,10 @@ const SPARED_MAX: usize = 64;
 
 /// The open files of the logs that share a device.
 pub(super) struct OpenFiles<E: Env> {
-    /// The segments that readers have opened, oldest first.
-    read: RefCell<VecDeque<Weak<Segment<E>>>>,
+    /// The segments that readers have opened.
+    read: RefCell<Vec<Weak<Segment<E>>>>,
+    /// Each log holds a clone.
+    pub logs: Rc<()>,
     /// The logs with a claim, by its number: oldest first.
     claims: RefCell<BTreeMap<u64, Weak<Inner<E>>>>,
     next_claim: Cell<u64>,
@@ -45,9 +47,10 @@ pub(super) struct OpenFiles<E: Env> {
 
 impl<E: Env> Default for OpenFiles<E> {
     fn default() -> OpenFiles<E> {
-        let (read, claims, next_claim, claims_max, flushes) = Default::default();
+        let (read, logs, claims, next_claim, claims_max, flushes) = Default::default();
         OpenFiles {
             read,
+            logs,
             claims,
             next_claim,
             claims_max,
@@ -74,8 +77,9 @@ impl<E: Env> Drop for Claim<E> {
 
 impl<E: Env> Shared<E> {
     /// Lowers [`Bounds::written_files_max`](super::Bounds::written_files_max) while others need the descriptors.
-    pub fn limit_written_files(&self, count: usize) {
+    pub fn limit_written_files(&self, env: &E, count: usize) {
         self.files.claims_max.set(Some(count.clamp(1, self.bounds.written_files_max.max(1))));
+        self.close_surplus(env, 0);
     }
 
     fn written_files_max(&self) -> usize {
@@ -84,7 +88,27 @@ impl<E: Env> Shared<E> {
     }
 
     fn old_files_max(&self) -> usize {
-        self.files.share.get().map_or(self.bounds.old_files_max, |(old, _)| old)
+        let own = self.files.share.get().map_or(self.bounds.old_files_max, |(old, _)| old);
+        let of_writers = match self.written_files_max() {
+            usize::MAX => 0,
+            most => most.min(Rc::strong_count(&self.files.logs) - 1),
+        };
+        own + of_writers.saturating_sub(self.files.claims.borrow().len())
+    }
+
+    /// Closes files of readers until `room` more fit. They are drawn by chance: an order by age would close each
+    /// file just before a consumer of many partitions comes back to it.
+    fn close_surplus(&self, env: &E, room: usize) {
+        let (mut read, most) = (self.files.read.borrow_mut(), self.old_files_max());
+        if read.len() + room <= most {
+            return;
+        }
+        // Several at once, because another thread has to wake up for that.
+        let kept = most.saturating_sub(room + (most / 16).min(CLOSED_AT_ONCE_MAX));
+        while read.len() > kept {
+            let at = env.random() % read.len() as u64;
+            read.swap_remove(at as usize).upgrade().inspect(|it| it.close());
+        }
     }
 
     /// Lowers the limits of open files, because more stores divide them now.
@@ -167,6 +191,7 @@ impl<E: Env> Inner<E> {
         let number = of.next_claim.replace(of.next_claim.get() + 1);
         of.claims.borrow_mut().insert(number, self.me.clone());
         self.claim.replace(Some(Claim { of, number, writes: 0 }));
+        self.shared.close_surplus(&self.env, 0);
     }
 
     /// Counts a write, and takes a claim if the log has none.
@@ -179,20 +204,12 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    /// A segment's file, for a read. It closes those that were opened for reading longest ago, whose
-    /// readers keep the file.
+    /// A segment's file, for a read. It may close others, whose readers keep their files.
     pub(super) async fn file_to_read(&self, segment: &Rc<Segment<E>>) -> io::Result<Rc<E::File>> {
         let is_new = !segment.is_open();
         if is_new {
-            let mut read = self.shared.files.read.borrow_mut();
-            read.push_back(Rc::downgrade(segment));
-            let most = self.shared.old_files_max();
-            // Several at once, because another thread has to wake up for that.
-            let kept =
-                if read.len() > most { most - (most / 16).min(CLOSED_AT_ONCE_MAX) } else { most };
-            while read.len() > kept {
-                read.pop_front().and_then(|oldest| oldest.upgrade()).inspect(|it| it.close());
-            }
+            self.shared.close_surplus(&self.env, 1);
+            self.shared.files.read.borrow_mut().push(Rc::downgrade(segment));
         }
         let file = segment.file(&self.env, &self.dir).await?;
         if is_new && self.writeback().is_direct && !segment.finished.get() {

@@ -331,6 +331,7 @@ impl<E: Env> Log<E> {
             waits_for_room: Watch::new(0),
             has_changed: false.into(),
             claim: None.into(),
+            _counted: shared.files.logs.clone(),
             readers: Rc::default(),
             gate: Gate::default(),
             observer: None.into(),

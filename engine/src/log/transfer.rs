@@ -33,6 +33,8 @@ pub enum TransferMutant {
     JournalRemembers,
     /// A batch on its way to another shard does not keep its partition there, so a later one may overtake it.
     LeaseStaysBehind,
+    /// Writes are held while slow reads of files run out.
+    ScansHoldWrites,
 }
 
 /// A log between two stores.

@@ -119,6 +119,7 @@ cases! {
         directories_are_made_with_their_parents
         renames_replace
         removal_refuses_what_it_is_not_for
+        a_tree_is_removed_whole
         directories_are_synced
         the_volume_has_a_size;
     tasks:

@@ -121,6 +121,39 @@ fn logs_that_are_not_in_use_hold_no_descriptor() {
 }
 
 #[test]
+fn readers_borrow_the_descriptors_of_writers_and_give_them_back() {
+    const LOGS: i32 = 40;
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let bounds =
+            Bounds { old_files_max: 4, written_files_max: LOGS as usize, ..Bounds::default() };
+        let (shared, mut logs) = (start(&env, bounds).await, Vec::new());
+        for index in 0..LOGS {
+            let log = open(&env, index, LogConfig::default(), &shared).await;
+            append(&log, 1);
+            log.close().await.expect("a healthy disk");
+            drop(log);
+            logs.push(open(&env, index, LogConfig::default(), &shared).await);
+        }
+        let look_up_all = async || {
+            for log in &logs {
+                log.find_time(Timestamp(0), log.end()).await.expect("there is a descriptor");
+            }
+        };
+        look_up_all().await;
+        node.disk().fail(Fault::emfile(OpKind::Open));
+        look_up_all().await;
+        node.disk().heal();
+        shared.limit_written_files(&env, 6);
+        node.disk().set_open_files_max(LOGS as usize / 2);
+        look_up_all().await;
+    })
+    .expect("it runs");
+}
+
+#[test]
 fn more_logs_are_written_to_than_there_are_descriptors() {
     const LOGS: i32 = 60;
     for seed in 0..20 {

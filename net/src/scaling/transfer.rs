@@ -20,7 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::ids::TopicPartition;
-use engine::log::Log;
+use engine::log::{Log, TransferMutant};
+use engine::mutants::is_active;
 use engine::time::Instant;
 
 use crate::broker::concurrency::together;
@@ -79,7 +80,9 @@ pub(super) async fn run<E: NetEnv>(
         return step.fates;
     }
     let begun = Arc::new(step.going.clone());
-    step.hold(Use::Scan, after(patience)).await;
+    if !is_active(TransferMutant::ScansHoldWrites) {
+        step.hold(Use::Scan, after(patience)).await;
+    }
     let until = after(patience);
     step.hold(Use::Write, until).await;
     step.on_sources(Fate::Busy("rest"), until, rest).await;

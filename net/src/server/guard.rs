@@ -255,7 +255,7 @@ fn leave_descriptors<E: NetEnv>(shard: &Shard<E>) {
             true => (all - all / 8).saturating_sub(held) / shard.routes.width() / dirs,
             false => usize::MAX,
         };
-    (0..dirs).for_each(|at| shard.stores.shared(at).limit_written_files(left));
+    (0..dirs).for_each(|at| shard.stores.shared(at).limit_written_files(shard.env(), left));
 }
 
 /// Frees memory for waiting connections: closes stalled ones, the largest first, until half of the budget is free.

@@ -107,6 +107,12 @@ impl Broker {
         self.machine.disk().fail(fault);
     }
 
+    /// From now on its files are in no cache, and a long read takes so much longer.
+    pub fn slow_reads(&self, further: Duration) {
+        self.machine.disk().drop_page_cache();
+        self.machine.disk().set_slow_reads(further);
+    }
+
     /// While the disk hangs, it completes nothing.
     pub fn hang_disk(&self, hangs: bool) {
         self.machine.disk().set_hang(hangs);

@@ -37,7 +37,7 @@ async fn identify(on: &Connection, transactional_id: Option<&str>) -> Producer {
     Producer { id, epoch, base_sequence: None }
 }
 
-async fn send(
+pub async fn send(
     on: &Connection,
     (name, index): (&str, usize),
     acks: i16,
@@ -50,7 +50,7 @@ async fn send(
     on.send(&ProduceRequest { transactional_id: txn, acks, timeout_ms: 30_000, topics }, 12).await;
 }
 
-async fn outcome(on: &Connection) -> (ErrorCode, i64) {
+pub async fn outcome(on: &Connection) -> (ErrorCode, i64) {
     let answer = on.receive(12).await.expect("the connection stays open");
     let response: ProduceResponse<'_> = answer.read();
     let one = response.topics.first().and_then(|it| it.partitions.first()).expect("one");
@@ -211,6 +211,67 @@ fn run(seed: u64) {
     assert!(moves > 0, "nothing has moved");
 }
 
+/// A consumer reads old records again and again from a disk that takes seconds for that, beside a producer.
+fn beside_slow_reads(seed: u64) {
+    let broker = Broker::start(seed, 4, &[("shards.placement", "random")]);
+    let write = async |on: &Connection, value: &[u8]| {
+        let mut builder = BatchBuilder::new(1 << 20);
+        builder.push(&NewRecord { value: Some(value), ..Default::default() }).expect("it has room");
+        send(on, ("old", 0), -1, None, &builder.build().expect("uncompressed")).await;
+        assert_eq!(outcome(on).await.0, ErrorCode::None);
+    };
+    broker.client(async |client| {
+        let on = client.connect().await;
+        create_named(&on, "old", 1, &[]).await;
+        for _ in 0..24 {
+            write(&on, &vec![7; 500_000]).await;
+        }
+        client.sleep(Duration::from_secs(5)).await;
+    });
+    broker.slow_reads(Duration::from_secs(2));
+    broker.client(async |client| {
+        let until = client.now().after(Duration::from_secs(20));
+        let read = async {
+            let (on, mut slow) = (client.connect().await, 0);
+            while client.now() < until {
+                broker.slow_reads(Duration::from_secs(2));
+                let part =
+                    fetch::RequestPartition { partition_max_bytes: 600_000, ..Default::default() };
+                let topic = fetch::RequestTopic {
+                    topic: "old",
+                    partitions: vec![part].into(),
+                    ..Default::default()
+                };
+                let request = fetch::FetchRequest {
+                    topics: vec![topic].into(),
+                    max_bytes: 600_000,
+                    ..Default::default()
+                };
+                let asked = client.now();
+                on.call(&request, 12).await;
+                slow += u32::from(client.now().since(asked) >= Duration::from_secs(2));
+            }
+            assert!(slow > 3, "only {slow} reads were slow");
+        };
+        let produce = async {
+            let on = client.connect().await;
+            while client.now() < until {
+                let asked = client.now();
+                write(&on, b"new").await;
+                let took = client.now().since(asked);
+                assert!(took < Duration::from_millis(250), "WritesWaitForOneFlush: {took:?}");
+                client.sleep(Duration::from_millis(20)).await;
+            }
+        };
+        zip(read, produce).await;
+    });
+}
+
+#[test]
+fn slow_reads_hold_no_write() {
+    each_seed(3, beside_slow_reads);
+}
+
 #[test]
 fn clients_see_no_error_no_reordering_and_no_rebalance() {
     each_seed(4, run);
@@ -224,4 +285,9 @@ fn mutants_are_caught() {
     };
     let how = seeds::catch(TransferMutant::LeaseStaysBehind, run);
     assert!(how.contains("InOrderAndWithoutError"), "{how}");
+    let how = seeds::catch(TransferMutant::ScansHoldWrites, |seed, mutant| {
+        engine::mutants::with(mutant, || beside_slow_reads(seed));
+        Ok::<(), String>(())
+    });
+    assert!(how.contains("WritesWaitForOneFlush"), "{how}");
 }

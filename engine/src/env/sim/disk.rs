@@ -225,7 +225,9 @@ impl Disk {
         let straggles = self.faults.stragglers.is_some_and(|one_in| self.random.chance(1, one_in));
         let tail = if straggles { self.random.between(50, 5_000) } else { tail };
         let slow = if self.faults.spares_op(&op) { 1 } else { self.faults.slow };
-        let queued = self.queue.time_of(&op, now).as_nanos() as u64;
+        let is_long_read = matches!(op, Op::Read { len, .. } if len > 2 * crate::env::BLOCK_ALIGN);
+        let further = self.faults.long_read * u32::from(is_long_read);
+        let queued = (self.queue.time_of(&op, now) + further).as_nanos() as u64;
         self.in_flight.insert(number, op);
         (number, usual * tail * u64::from(slow) + queued)
     }

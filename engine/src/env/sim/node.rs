@@ -339,6 +339,11 @@ impl SimDisk {
         self.with(|disk| disk.faults.slow = factor);
     }
 
+    /// Each read of more than two blocks from the device takes so much longer, as on a volume that is loaded lazily.
+    pub fn set_slow_reads(&self, further: std::time::Duration) {
+        self.with(|disk| disk.faults.long_read = further);
+    }
+
     /// Gives the device a bandwidth and a latency, which come on top of the usual times; `None` takes them away.
     pub fn set_speed(&self, speed: Option<Speed>) {
         self.0.note(format_args!("{speed:?}"));

@@ -136,6 +136,18 @@ pub async fn removal_refuses_what_it_is_not_for<E: Env>(env: E, dir: PathBuf) {
     assert_eq!(env.list(&dir).await.unwrap(), []);
 }
 
+pub async fn a_tree_is_removed_whole<E: Env>(env: E, dir: PathBuf) {
+    env.create_dir(&dir.join("a/b")).await.unwrap();
+    for file in ["a/b/c", "a/d", "e"] {
+        env.create_empty(&dir.join(file)).await.unwrap();
+    }
+    assert_eq!(error(env.create_empty(&dir.join("e")).await), EEXIST);
+    for _ in 0..2 {
+        env.remove_tree(&dir.join("a")).await.unwrap();
+    }
+    assert_eq!(env.list(&dir).await.unwrap(), [Entry { name: "e".into(), is_dir: false, len: 0 }]);
+}
+
 pub async fn directories_are_synced<E: Env>(env: E, dir: PathBuf) {
     env.sync_dir(&dir).await.unwrap();
     make(&env, &dir.join("a"), 1).await;

@@ -1,6 +1,7 @@
 //! The faults of a simulated disk, and when they occur.
 
 use std::io;
+use std::time::Duration;
 
 use nix::errno::Errno;
 
@@ -154,6 +155,8 @@ pub(in super::super) struct Faults {
     pub open_files_max: usize,
     /// Factor on every latency.
     pub slow: u32,
+    /// The further time of each read of more than two blocks.
+    pub long_read: Duration,
     /// One in so many operations takes up to 5,000 times as long.
     pub stragglers: Option<u64>,
     /// The inodes that the disk reports.
@@ -171,6 +174,7 @@ impl Default for Faults {
             capacity: None,
             open_files_max: usize::MAX,
             slow: 1,
+            long_read: Duration::ZERO,
             stragglers: None,
             inodes: 0,
             hang: false,
