@@ -217,9 +217,9 @@ fn the_readers_of_one_partition_spread_and_stay() {
 #[test]
 fn many_replicas_count_as_load() {
     let mut policy = Policy::new(64, 50_000, Instant::ZERO);
-    assert_eq!(policy.layout().width, 64);
+    assert_eq!(policy.layout().width, 16, "it begins with the width at which it stays");
     let mut now = Instant::ZERO;
-    for (replicas, width) in [(50_000, 32), (2_000, 1), (5_000, 2), (4_000, 2), (3_000, 1)] {
+    for (replicas, width) in [(50_000, 16), (2_000, 1), (5_000, 2), (4_000, 2), (3_000, 1)] {
         for _ in 0..1_000 {
             now = now.after(TICK);
             policy.on_sample(now, &vec![ShardLoad::default(); policy.layout().width], replicas);
