@@ -12,7 +12,7 @@ use std::io;
 use std::path::Path;
 
 use crate::crc::{crc32c, crc32c_append};
-use crate::env::{Env, File, Open};
+use crate::env::{Env, File, Open, Unsynced};
 use crate::ids::TopicPartition;
 use crate::producers::{ProducerSnapshot, ProducersSnapshot, WINDOW_BATCHES, WrittenSnapshot};
 
@@ -118,12 +118,22 @@ impl Checkpoint {
 
     /// Writes it to the slot that its sequence number says. Durable when this returns its length.
     pub async fn write<E: Env>(&self, env: &E, dir: &Path) -> io::Result<u64> {
+        self.write_with(env, dir, async |it| it.sync(env).await).await
+    }
+
+    /// The same, where the caller knows a cheaper way to `sync`.
+    pub(crate) async fn write_with<E: Env>(
+        &self,
+        env: &E,
+        dir: &Path,
+        sync: impl AsyncFn(Unsynced<'_, E::File>) -> io::Result<()>,
+    ) -> io::Result<u64> {
         let bytes = self.encode();
         let path = dir.join(SLOTS[(self.sequence % 2) as usize]);
         let file = match env.open_file(&path, Open::Write).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let file = env.open_file(&path, Open::Create).await?;
-                if let Err(error) = env.sync_dir(dir).await {
+                if let Err(error) = sync(Unsynced::Dir(dir)).await {
                     // The next checkpoint must not assume that the name is durable.
                     env.remove(&path).await?;
                     return Err(error);
@@ -135,14 +145,14 @@ impl Checkpoint {
         let len = bytes.len() as u64;
         file.write_at(bytes, 0).await?;
         // A failed sync is final, even for lack of space: the page cache may have dropped the write.
-        file.sync().await.map_err(io::Error::other)?;
+        sync(Unsynced::File(&file)).await.map_err(io::Error::other)?;
         Ok(len)
     }
 
     /// The newest whole checkpoint in a directory, durable now. An error if a slot belongs to
     /// another partition than `identity`.
     pub async fn read<E: Env>(env: &E, dir: &Path, identity: TopicPartition) -> io::Result<Slots> {
-        Checkpoint::read_with(env, dir, identity, true).await
+        Checkpoint::read_with(env, dir, identity, true, async |it| it.sync(env).await).await
     }
 
     /// The same. Unless it `evicts`, it trusts the page cache.
@@ -151,6 +161,7 @@ impl Checkpoint {
         dir: &Path,
         identity: TopicPartition,
         evicts: bool,
+        sync: impl AsyncFn(Unsynced<'_, E::File>) -> io::Result<()>,
     ) -> io::Result<Slots> {
         let mut slots = Slots::default();
         for slot in SLOTS {
@@ -159,7 +170,7 @@ impl Checkpoint {
             };
             if found.facts.is_some() {
                 // A process that was killed may have left it written and not flushed.
-                found.file.sync().await?;
+                sync(Unsynced::File(&found.file)).await?;
             }
             let later = |newest: &Facts| {
                 found.facts.as_ref().is_some_and(|found| found.sequence > newest.sequence)

@@ -5,14 +5,17 @@
 //! Static dispatch, `impl Future` in traits, futures are `!Send`. One type parameter, on shells
 //! only (`Log<E>`, `Partition<E>`, `Shard<E>`); cores have none.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::io;
 use std::ops::{Deref, Range};
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::iosched::IoScheduler;
 use crate::time::{Clock, Instant, Steady, Timestamp};
+use crate::wait::Watch;
 
 mod descriptor;
 pub(crate) mod memory;
@@ -37,6 +40,33 @@ pub const BLOCK_ALIGN: usize = 4096;
 
 /// A read of so many bytes gives way to syncs. A shorter one delays them less than its change of threads would.
 const LONG_READ_BYTES: usize = 128 << 10;
+
+/// The way of a read that does not find its bytes in the page cache.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Caching {
+    /// It brings them there, unless the device syncs and is fast.
+    Keep,
+    /// It bypasses the page cache: see [`File::prefers_direct_reads`].
+    Bypass,
+}
+
+/// Something that a sync makes durable.
+pub enum Unsynced<'a, F> {
+    /// The content and the length of a file.
+    File(&'a F),
+    /// The names in a directory.
+    Dir(&'a Path),
+}
+
+impl<F: File> Unsynced<'_, F> {
+    /// Syncs it alone.
+    pub async fn sync(&self, env: &impl Env) -> io::Result<()> {
+        match self {
+            Unsynced::File(file) => file.sync().await,
+            Unsynced::Dir(dir) => env.sync_dir(dir).await,
+        }
+    }
+}
 
 /// One open file. Shared within its shard behind an `Rc`.
 ///
@@ -117,11 +147,15 @@ pub trait File: 'static {
         &self,
         pos: u64,
         len: usize,
+        caching: Caching,
         on_miss: impl Fn(u64),
     ) -> impl Future<Output = io::Result<Slice>>;
+    /// Whether a read that no other reader follows should bypass the page cache now. Filling that takes more processor
+    /// time than a second read of a fast device.
+    fn prefers_direct_reads(&self) -> bool;
     /// Begins such a read now, if it would bypass the page cache and memory is at hand.
     #[doc(hidden)]
-    fn begin_direct_read(&self, range: Range<u64>) -> Option<BegunRead>;
+    fn begin_direct_read(&self, range: Range<u64>, caching: Caching) -> Option<BegunRead>;
     /// [`File::read_at`] from the device, whatever the page cache has. Also after [`File::bypass_cache`], which spares the cache.
     fn read_uncached(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>> {
         self.read_at(pos, len)
@@ -159,6 +193,23 @@ pub trait File: 'static {
 /// A read that goes on while nobody polls it.
 #[doc(hidden)]
 pub type BegunRead = std::pin::Pin<Box<dyn Future<Output = io::Result<Slice>>>>;
+
+/// Runs a read in a task of its own.
+fn begin_read(
+    env: &impl Env,
+    read: impl Future<Output = io::Result<Slice>> + 'static,
+) -> BegunRead {
+    let (outcome, is_done) = (Rc::new(Cell::new(None)), Watch::new(0));
+    let (its_outcome, its_done) = (outcome.clone(), is_done.clone());
+    env.spawn(Queue::Storage, async move {
+        its_outcome.set(Some(read.await));
+        its_done.raise(1);
+    });
+    Box::pin(async move {
+        let _ = is_done.reach(1).await;
+        outcome.take().expect("it is set before the watch rises")
+    })
+}
 
 /// Awaits a read of a file, which has gone to the device unless it is ready at once. Calls `on_miss` before and after that.
 pub(crate) async fn noting_miss<T>(read: impl Future<Output = T>, on_miss: impl Fn()) -> T {

@@ -12,6 +12,7 @@
 //! decision of it affects what an acknowledgement promises.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
@@ -117,6 +118,18 @@ impl IoScheduler {
     /// Whether paced reads bypass the page cache.
     pub(crate) fn reads_directly(&self) -> bool {
         self.allows_direct.load(Relaxed) && self.lock().pacer.is_fast()
+    }
+
+    /// Whether reads that need not give way to syncs may bypass the page cache.
+    pub(crate) fn prefers_direct_reads(&self, now: Instant) -> bool {
+        self.allows_direct.load(Relaxed)
+            && !self.is_syncing(now)
+            && self.lock().pacer.may_be_fast(now)
+    }
+
+    /// Counts the speed of such a read.
+    pub(crate) fn on_direct_read(&self, bytes: u64, during: Range<Instant>) {
+        self.lock().pacer.on_read(bytes, during);
     }
 
     /// Queues the next piece of a read that still has `bytes` to go.

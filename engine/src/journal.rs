@@ -35,7 +35,7 @@ use futures_lite::future;
 
 use crate::backlog::Backlog;
 use crate::disk::Disk;
-use crate::env::{BLOCK_ALIGN, Env};
+use crate::env::{BLOCK_ALIGN, Env, Unsynced};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
 use crate::meter::Meter;
@@ -281,9 +281,9 @@ impl<E: Env> Journal<E> {
         self.0.wals[Kind::Synced as usize].spawn("flushing the logs of", flush);
     }
 
-    /// Makes the names in a directory of its volume durable. Many callers at a time share flushes of the volume.
-    pub(crate) async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.wal(Kind::Synced).volume.sync_dir(dir).await
+    /// Makes files and directories of its volume durable. Many callers at a time share flushes of the volume.
+    pub async fn sync(&self, all: &[Unsynced<'_, E::File>]) -> io::Result<()> {
+        self.wal(Kind::Synced).volume.sync(all).await
     }
 
     /// Changes the most parts, by [`Kind`]. While it `is_parked` it keeps no free one.

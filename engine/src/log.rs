@@ -137,6 +137,11 @@ pub struct Bounds {
     pub unflushed_bytes_max: u64,
     /// Fewest bytes of a [`Span`]. Fewer cost less to copy than to send from the page cache.
     pub span_bytes_min: u64,
+    /// Fewest bytes of a read that bypasses the page cache while the device does not sync. Shorter ones need its read-ahead.
+    pub direct_read_bytes_min: u64,
+    /// A segment is written through the page cache while it is shorter than this. Its file then needs no padding, and its readers
+    /// no device.
+    pub direct_segment_bytes_min: u64,
     /// Most bytes of a segment that compaction writes, unless it has a single batch; up to [`SEGMENT_BYTES_MAX`].
     pub rewritten_bytes_max: u64,
     /// Most files that all logs of a shard keep open only for readers.
@@ -161,6 +166,8 @@ impl Default for Bounds {
             checkpoint_bytes: 64 << 20,
             unflushed_bytes_max: 64 << 20,
             span_bytes_min: 48 << 10,
+            direct_read_bytes_min: 256 << 10,
+            direct_segment_bytes_min: 16 << 10,
             rewritten_bytes_max: SEGMENT_BYTES_MAX,
             old_files_max: 512,
             written_files_max: usize::MAX,
@@ -562,6 +569,12 @@ impl<E: Env> Log<E> {
     /// Its journal, if a writer of this log has to wait for [`Journal::room`].
     pub fn congested_journal(&self) -> Option<&Journal<E>> {
         Some(self.0.journal()).filter(|it| it.is_congested())
+    }
+
+    /// Whether its files have all its batches.
+    pub fn is_written_out(&self) -> bool {
+        let progress = &self.0.state.borrow().progress;
+        progress.stored() >= progress.appended()
     }
 
     /// Whether it still takes batches.

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use derive_where::derive_where;
 
-use crate::env::{Env, File, Gone, Open, Slice};
+use crate::env::{Caching, Env, File, Gone, Open, Slice};
 use crate::ids::Offset;
 use crate::time::Timestamp;
 use crate::wait::Turns;
@@ -198,7 +198,13 @@ impl<E: Env> Segment<E> {
     }
 
     /// Reads from its `file`, and from the tail where that begins.
-    pub async fn read_at(&self, file: &E::File, pos: u64, len: usize) -> io::Result<Slice> {
+    pub async fn read_at(
+        &self,
+        file: &E::File,
+        pos: u64,
+        len: usize,
+        caching: Caching,
+    ) -> io::Result<Slice> {
         let end = pos + len as u64;
         let file_end = self.tail.borrow().start().map_or(end, |from| from.clamp(pos, end));
         // Before the wait, during which the tail may drop them.
@@ -206,19 +212,31 @@ impl<E: Env> Segment<E> {
         if file_end == pos {
             return Ok(cached.into());
         }
-        let read = self.read_file(file, pos..file_end).await?;
+        let read = self.read_file(file, pos..file_end, caching).await?;
         let is_all = cached.is_empty() || pos + (read.len() as u64) < file_end;
         if is_all { Ok(read) } else { read.followed_by(&cached) }
     }
 
     /// Reads from its `file` alone.
-    pub async fn read_file(&self, file: &E::File, range: Range<u64>) -> io::Result<Slice> {
+    pub async fn read_file(
+        &self,
+        file: &E::File,
+        range: Range<u64>,
+        caching: Caching,
+    ) -> io::Result<Slice> {
         if let Some(read) = self.ahead.take(&range).await {
             return Ok(read);
         }
         // A reader of a backlog begins in the last page of its checked run, which the cache has.
         let on_miss = |cached_end| self.checked.forget_pages(cached_end..range.end);
-        file.read_behind_writes(range.start, (range.end - range.start) as usize, on_miss).await
+        file.read_behind_writes(range.start, (range.end - range.start) as usize, caching, on_miss)
+            .await
+    }
+
+    /// The bytes from the indexed batch at `pos` to the next one, if the index is complete.
+    pub fn indexed_span(&self, pos: u64) -> Option<u64> {
+        let next = self.index.borrow().as_ref().filter(|_| self.is_indexed())?.behind(pos);
+        next.map_or(self.size.get(), |(next, _)| next.into()).checked_sub(pos)
     }
 
     /// Whether it is open for readers.

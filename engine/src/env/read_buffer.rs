@@ -7,16 +7,33 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::memory::{HUGE_PAGE_BYTES, Pages};
 
-/// Most huge pages in the pool, spare or lent. No budget counts them.
-const POOLED_MAX: usize = 16;
+/// Most bytes in the pool, spare or lent. No budget counts them.
+const POOLED_BYTES_MAX: usize = 16 * HUGE_PAGE_BYTES;
 
 struct Pool {
+    /// The one that was used last is the last.
     spare: Vec<Pages>,
-    count: usize,
+    lent_bytes: usize,
+}
+
+impl Pool {
+    /// Lends `len` bytes. Spare buffers of other lengths make room for a new one.
+    fn lend(&mut self, len: usize) -> Option<Pages> {
+        let room = POOLED_BYTES_MAX.checked_sub(self.lent_bytes + len)?;
+        let pages = match self.spare.iter().rposition(|it| it.len() == len) {
+            Some(at) => self.spare.remove(at),
+            None => Pages::new(len).ok()?,
+        };
+        while self.spare.iter().map(|it| it.len()).sum::<usize>() > room {
+            self.spare.remove(0);
+        }
+        self.lent_bytes += len;
+        Some(pages)
+    }
 }
 
 fn pool() -> MutexGuard<'static, Pool> {
-    static POOL: Mutex<Pool> = Mutex::new(Pool { spare: Vec::new(), count: 0 });
+    static POOL: Mutex<Pool> = Mutex::new(Pool { spare: Vec::new(), lent_bytes: 0 });
     POOL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -39,14 +56,11 @@ impl ReadBuffer {
         Ok(ReadBuffer { pages: Some(Pages::new(len)?), is_pooled: false })
     }
 
-    /// At least `len` bytes from the pool, if that has a page and the length suits one.
+    /// At least `len` bytes from the pool, if that has room and the length suits huge pages.
     pub fn pooled(len: usize) -> Option<ReadBuffer> {
-        let mut pool = (HUGE_PAGE_BYTES / 8..=HUGE_PAGE_BYTES).contains(&len).then(pool)?;
-        if pool.spare.is_empty() && pool.count < POOLED_MAX {
-            pool.spare.push(Pages::new(HUGE_PAGE_BYTES).ok()?);
-            pool.count += 1;
-        }
-        Some(ReadBuffer { pages: Some(pool.spare.pop()?), is_pooled: true })
+        let mut pool = (HUGE_PAGE_BYTES / 8..=POOLED_BYTES_MAX / 2).contains(&len).then(pool)?;
+        let pages = pool.lend(len.next_multiple_of(HUGE_PAGE_BYTES))?;
+        Some(ReadBuffer { pages: Some(pages), is_pooled: true })
     }
 
     pub fn is_pooled(&self) -> bool {
@@ -56,8 +70,10 @@ impl ReadBuffer {
 
 impl Drop for ReadBuffer {
     fn drop(&mut self) {
-        if self.is_pooled {
-            pool().spare.extend(self.pages.take());
+        if let Some(pages) = self.pages.take_if(|_| self.is_pooled) {
+            let mut pool = pool();
+            pool.lent_bytes -= pages.len();
+            pool.spare.push(pages);
         }
     }
 }
@@ -78,11 +94,14 @@ impl DerefMut for ReadBuffer {
 
 #[test]
 fn readers_beyond_the_pool_get_memory_of_their_own() {
-    let many = Vec::from_iter((0..2 * POOLED_MAX).map(|_| ReadBuffer::new(1 << 20).unwrap()));
+    let many = Vec::from_iter((0..32).map(|_| ReadBuffer::new(1 << 20).unwrap()));
     assert!(
         many.iter().all(|it| it.len() == if it.is_pooled() { HUGE_PAGE_BYTES } else { 1 << 20 })
     );
+    assert!(!many[31].is_pooled());
     drop(many);
-    assert_eq!(pool().count, POOLED_MAX);
-    assert!(ReadBuffer::pooled(1 << 20).is_some());
+    let long = ReadBuffer::pooled(9_000_000).expect("short ones make room");
+    let pool = pool();
+    let spare_bytes: usize = pool.spare.iter().map(|it| it.len()).sum();
+    assert!(long.len() >= 9_000_000 && spare_bytes + pool.lent_bytes <= POOLED_BYTES_MAX);
 }

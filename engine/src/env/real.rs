@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
 use nix::libc;
-use nix::sys::statvfs::{Statvfs, statvfs};
+use nix::sys::statvfs::{Statvfs, fstatvfs, statvfs};
 
 use super::activity::{Activity, Tracked};
 use super::{Entry, Env, Open, Queue, Space};
@@ -22,6 +22,7 @@ use crate::iosched::IoScheduler;
 use crate::time::{Clock, Instant, Steady, Timestamp};
 
 mod device;
+mod direct;
 mod epoll;
 mod file;
 mod line;
@@ -380,7 +381,11 @@ impl Env for RealEnv {
     }
 
     async fn space(&self, path: &Path) -> io::Result<Space> {
-        self.on_path(path, |path| Ok(space_of(&statvfs(&path)?))).await
+        let is_local = self.device_of(path).is_local();
+        match is_local.then(|| syscalls::open_cached(path, Open::Read)).flatten() {
+            Some(dir) => Ok(space_of(&fstatvfs(&dir?)?)),
+            None => self.on_path(path, |path| Ok(space_of(&statvfs(&path)?))).await,
+        }
     }
 }
 

@@ -27,6 +27,10 @@ const DEPTH_MAX: f64 = 64.0;
 const UNDELAYED: f64 = 1.25;
 /// From this speed on, in bytes per µs, a device needs no read-ahead, and can serve a second reader itself.
 const FAST_SPEED_MIN: u64 = 1_000;
+/// A device that is not known to be fast gets so many direct reads as probes, enough to turn the median …
+const PROBES: u32 = MEDIAN_SAMPLES as u32 / 2 + 1;
+/// … and as many again after this time.
+const PROBE_EVERY: Duration = Duration::from_secs(30);
 /// A piece waits at most so long for those before it, which may hang on a bad block, and as long for the syncs.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 /// A median is of so many samples. It has to follow a device whose latency changes.
@@ -47,6 +51,9 @@ pub(super) struct Pacer {
     depth: f64,
     /// The pieces' speeds, in bytes per µs.
     speed: Median,
+    /// The probes since the last pause, and the end of that pause.
+    probes: u32,
+    probes_from: Instant,
     /// The pieces in flight.
     reading: u32,
     /// The tickets of the pieces that wait. They start in this order.
@@ -92,6 +99,8 @@ impl Default for Pacer {
             piece_bytes: PIECE_BYTES_MIN,
             depth: DEPTH_MAX,
             speed: Median::default(),
+            probes: 0,
+            probes_from: Instant::ZERO,
             reading: 0,
             waiting: BTreeSet::new(),
             tickets: 0,
@@ -150,6 +159,25 @@ impl Pacer {
         self.speed.get() >= FAST_SPEED_MIN
     }
 
+    /// Whether it is fast, or its speed has to be probed. Reads through the page cache do not tell that speed.
+    pub fn may_be_fast(&self, now: Instant) -> bool {
+        now >= self.probes_from || self.is_fast()
+    }
+
+    /// Counts the speed of a read that has reached the device.
+    pub fn on_read(&mut self, bytes: u64, during: Range<Instant>) {
+        // The time of a shorter one is mostly the device's latency.
+        if bytes < PIECE_BYTES_MIN {
+            return;
+        }
+        let micros = during.end.since(during.start).as_micros() as u64;
+        self.speed.add(bytes / micros.max(1));
+        self.probes = if self.is_fast() { 0 } else { self.probes + 1 };
+        if self.probes >= PROBES {
+            (self.probes, self.probes_from) = (0, during.end.after(PROBE_EVERY));
+        }
+    }
+
     /// The ticket of the piece that starts next.
     pub fn next_ticket(&self) -> Option<u64> {
         self.waiting.first().copied()
@@ -190,10 +218,8 @@ impl Pacer {
         self.waiting.remove(&piece.ticket);
         let Stage::Reading(since) = piece.stage else { return };
         self.reading -= 1;
-        // The time of a shorter piece is mostly the device's latency.
-        if let Some(read) = read.filter(|_| piece.bytes >= PIECE_BYTES_MIN) {
-            let micros = read.since(since).as_micros() as u64;
-            self.speed.add(piece.bytes / micros.max(1));
+        if let Some(read) = read {
+            self.on_read(piece.bytes, since..read);
         }
     }
 }

@@ -5,17 +5,21 @@
 
 use std::cell::Cell;
 use std::io;
-use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::header::HeaderFile;
 use crate::disk::Disk;
-use crate::env::{Env, File, Queue, patiently};
+use crate::env::{Env, File, Queue, Unsynced, patiently};
 use crate::mutants::{StoreMutant, is_active};
+use crate::time::Instant;
 use crate::wait::Watch;
 
 /// Up to this many files are flushed one by one. With more, the whole volume is flushed, if that reports errors.
 pub(super) const FLUSHED_APART_MAX: usize = 16;
+
+/// A crowd comes back for its next flush one by one. So it is expected for this time, or the first ones would flush apart.
+const CROWDED_FOR: Duration = Duration::from_millis(50);
 
 /// The flushes of one store.
 pub(super) struct VolumeFlushes<E: Env> {
@@ -25,15 +29,17 @@ pub(super) struct VolumeFlushes<E: Env> {
     wanted: Cell<u64>,
     begun: Cell<u64>,
     ended: Watch,
-    /// Each sync of a directory holds a clone.
-    syncing_dirs: Rc<()>,
+    /// Each call of [`VolumeFlushes::sync`] holds a clone.
+    syncing: Rc<()>,
+    /// Until then all those calls share flushes.
+    crowded_until: Cell<Instant>,
 }
 
 impl<E: Env> VolumeFlushes<E> {
     pub fn new(header: &Rc<HeaderFile<E>>, disk: &Disk) -> Rc<VolumeFlushes<E>> {
-        let (wanted, begun, ended, syncing_dirs) = Default::default();
+        let (wanted, begun, ended, syncing, crowded_until) = Default::default();
         let (header, disk) = (header.clone(), disk.clone());
-        Rc::new(VolumeFlushes { header, disk, wanted, begun, ended, syncing_dirs })
+        Rc::new(VolumeFlushes { header, disk, wanted, begun, ended, syncing, crowded_until })
     }
 
     /// Whether a flush proves that files are durable.
@@ -53,14 +59,20 @@ impl<E: Env> VolumeFlushes<E> {
         self.disk.ensure_sound()
     }
 
-    /// Makes the names in a directory durable.
-    pub async fn sync_dir(self: &Rc<Self>, dir: &Path) -> io::Result<()> {
-        let is_crowded = Rc::strong_count(&self.syncing_dirs) > FLUSHED_APART_MAX;
-        let _counted = self.syncing_dirs.clone();
-        match is_crowded && self.is_reliable() && self.header.file().is_some() {
-            true => self.flush().await,
-            false => self.header.env.sync_dir(dir).await,
+    /// Makes files and directories durable: in their order, or beside many other callers all at once.
+    pub async fn sync(self: &Rc<Self>, all: &[Unsynced<'_, E::File>]) -> io::Result<()> {
+        let (env, _counted) = (&self.header.env, self.syncing.clone());
+        if Rc::strong_count(&self.syncing) - 1 > FLUSHED_APART_MAX {
+            self.crowded_until.set(env.now().after(CROWDED_FOR));
         }
+        let is_crowded = env.now() < self.crowded_until.get();
+        if is_crowded && !all.is_empty() && self.is_reliable() && self.header.file().is_some() {
+            return self.flush().await;
+        }
+        for one in all {
+            one.sync(env).await?;
+        }
+        Ok(())
     }
 
     async fn run(self: Rc<Self>) {

@@ -193,7 +193,7 @@ impl<E: Env> Inner<E> {
         let turn = turn.take().await;
         let write = async move {
             let _turn = turn;
-            copy.write(&log.env, &log.dir).await
+            copy.write_with(&log.env, &log.dir, async |it| log.journal().sync(&[it]).await).await
         };
         let closed = || Err(io::Error::other("the log ended before its checkpoint"));
         let written = self.complete(Queue::Storage, Box::pin(write)).await.unwrap_or_else(closed);

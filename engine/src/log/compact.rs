@@ -22,6 +22,7 @@ use crate::compaction::plan::{Expiring, Extent, Survey, groups, survey};
 use crate::config::LogConfig;
 use crate::env::{Env, File, Trouble};
 use crate::ids::{Offset, ProducerId};
+use crate::log::walk::Access;
 use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
 
@@ -468,7 +469,7 @@ impl<E: Env> Round<'_, E> {
                 continue;
             }
             let from = dirty.from.max(extent.base);
-            let walk = self.log.enter(segment, from, 64 << 10).await;
+            let walk = self.log.enter(segment, from, Access::shared(64 << 10)).await;
             let mut walk = walk.map_err(|error| self.read_failure(error))?;
             while let Some(found) =
                 self.log.step(&mut walk).await.map_err(|error| self.read_failure(error))?

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use super::index_file::SCAN_BYTES_MAX;
 use crate::batch::{Batch, HEADER_BYTES, Header, ShapeError};
-use crate::env::{Env, File, Slice, is_unreadable, noting_miss};
+use crate::env::{Caching, Env, File, Slice, is_unreadable, noting_miss};
 use crate::segment::Segment;
 use crate::wait::{Turn, Turns};
 
@@ -33,7 +33,7 @@ pub(crate) enum Source<E: Env> {
     /// On the device, whatever the page cache has.
     Device(Rc<E::File>, Rc<Segment<E>>),
     /// In the file, or in the segment's tail.
-    Segment(Rc<E::File>, Rc<Segment<E>>),
+    Segment(Rc<E::File>, Rc<Segment<E>>, Caching),
     /// A copy of a segment that has no file yet.
     Memory(Slice),
 }
@@ -85,6 +85,23 @@ impl<E: Env> Cursor<E> {
     /// For walks that many logs make at once, and that no budget counts.
     pub fn take_turns(&mut self, turns: &Turns) {
         self.long = Some(Box::new((turns.clone(), None)));
+    }
+
+    /// The way of its reads.
+    pub fn caching(&self) -> Caching {
+        match self.source {
+            Source::Segment(_, _, caching) => caching,
+            _ => Caching::Keep,
+        }
+    }
+
+    /// Lets further reads of a segment bypass the page cache, if its device is suited to that.
+    pub fn prefer_direct_reads(&mut self) {
+        if let Source::Segment(file, _, caching) = &mut self.source
+            && file.prefers_direct_reads()
+        {
+            *caching = Caching::Bypass;
+        }
     }
 
     /// Where the next step will look.
@@ -172,7 +189,9 @@ impl<E: Env> Cursor<E> {
                 let on_miss = || segment.checked.forget_pages(pos..pos + len as u64);
                 Box::pin(noting_miss(file.read_uncached(pos, len), on_miss)).await
             }
-            Source::Segment(file, segment) => segment.read_at(file, pos, len).await,
+            Source::Segment(file, segment, caching) => {
+                segment.read_at(file, pos, len, *caching).await
+            }
             Source::Memory(all) => Ok(all.part(all.len().min(pos as usize)..all.len())),
         }
     }

@@ -1,7 +1,7 @@
 //! Bounds the files that the logs of a shard keep open. A shard may have more logs than the process
 //! has descriptors.
 //!
-//! A file that was only read can be closed at once. Readers also borrow the descriptors of the logs that are not being written.
+//! A file that was only read can be closed at once. Readers also borrow the descriptors of the logs that are not being written, or are flushed.
 //! A file that was written must be flushed first: the system may forget a failed write-back when the last descriptor is closed. So a log that is
 //! written to holds a *claim*, and [`Bounds::written_files_max`] limits the claims. A writer that finds
 //! none free takes that of a quiet log, and waits for that log's flush ([`Log::claim_file`]).
@@ -111,6 +111,23 @@ impl<E: Env> Shared<E> {
         }
     }
 
+    /// Takes the descriptors of logs that have flushed all their batches, if a reader would have to give one up otherwise.
+    fn close_flushed(&self) {
+        if self.files.read.borrow().len() < self.old_files_max() {
+            return;
+        }
+        let oldest = Vec::from_iter(
+            self.files.claims.borrow().values().take(CLOSED_AT_ONCE_MAX).filter_map(Weak::upgrade),
+        );
+        for log in oldest {
+            let active = log.state.borrow().active().clone();
+            if !active.dirty.get() && !active.has_work() {
+                active.close();
+                log.release_unused_claim();
+            }
+        }
+    }
+
     /// Lowers the limits of open files, because more stores divide them now.
     pub(crate) fn share_files(&self, old_files_max: usize, written_files_max: usize) {
         self.files.share.set(Some((old_files_max, written_files_max)));
@@ -194,6 +211,14 @@ impl<E: Env> Inner<E> {
         self.shared.close_surplus(&self.env, 0);
     }
 
+    /// Gives up the claim, unless the active segment is open or has to be.
+    pub(super) fn release_unused_claim(&self) {
+        let active = self.state.borrow().active().clone();
+        if !active.is_open() && active.output().is_none() && !active.has_work() {
+            self.claim.take();
+        }
+    }
+
     /// Counts a write, and takes a claim if the log has none.
     pub(super) fn use_claim(&self) {
         if self.claim.borrow().is_none() {
@@ -208,6 +233,7 @@ impl<E: Env> Inner<E> {
     pub(super) async fn file_to_read(&self, segment: &Rc<Segment<E>>) -> io::Result<Rc<E::File>> {
         let is_new = !segment.is_open();
         if is_new {
+            self.shared.close_flushed();
             self.shared.close_surplus(&self.env, 1);
             self.shared.files.read.borrow_mut().push(Rc::downgrade(segment));
         }

@@ -19,7 +19,7 @@ use std::rc::{Rc, Weak};
 use super::damage::create_marker;
 use super::{Disk, Log, Shared};
 use crate::checkpoint::SLOTS;
-use crate::env::{Env, File, Open};
+use crate::env::{Caching, Env, File, Open};
 use crate::ids::Offset;
 use crate::segment::{Segment, log_path};
 
@@ -174,7 +174,7 @@ impl<E: Env> Moving<E> {
                 return Err(io::ErrorKind::Interrupted.into());
             }
             let len = (end - at).min(PART_BYTES);
-            let part = segment.read_file(&from, at..at + len).await?;
+            let part = segment.read_file(&from, at..at + len, Caching::Keep).await?;
             if part.is_empty() {
                 // The segment was truncated meanwhile, which the next round detects.
                 break;

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::walk::Access;
 use super::{Log, ReadError};
 use crate::env::Env;
 use crate::ids::Offset;
@@ -49,7 +50,7 @@ impl<E: Env> Log<E> {
         if offset >= self.end() {
             return Ok(segment.size.get());
         }
-        let mut walk = self.0.enter(&segment, offset, 0).await?;
+        let mut walk = self.0.enter(&segment, offset, Access::shared(0)).await?;
         while walk.peek().await.is_some_and(|header| header.last_offset() < offset)
             && self.0.step(&mut walk).await?.is_some()
         {

@@ -4,10 +4,11 @@
 use std::io;
 use std::rc::Rc;
 
+use super::walk::Access;
 pub(super) use super::walk::Walk;
 use super::{Inner, Log};
 use crate::batch::RecordFault;
-use crate::env::{Env, File, Slice};
+use crate::env::{Caching, Env, File, Slice};
 use crate::ids::Offset;
 use crate::readers::ReaderId;
 use crate::segment::Segment;
@@ -139,7 +140,7 @@ impl<E: Env> Log<E> {
             let (range, _) = segment.tail.borrow().batches(from).next()?;
             return Some((range.end - range.start) as usize);
         }
-        let mut walk = self.0.enter(&segment, from, 0).await.ok()?;
+        let mut walk = self.0.enter(&segment, from, Access::shared(0)).await.ok()?;
         loop {
             let header = walk.peek().await?;
             if header.last_offset() >= from {
@@ -156,12 +157,19 @@ impl<E: Env> Log<E> {
 }
 
 /// Begins the read of `bytes` with which a reader would go on at `next`, unless they may still change.
-fn begin_next_read<E: Env>(env: &E, segment: &Segment<E>, next: Offset, bytes: usize) {
+fn begin_next_read<E: Env>(
+    env: &E,
+    segment: &Segment<E>,
+    next: Offset,
+    bytes: usize,
+    caching: Caching,
+) {
     let entry = segment.index.borrow().as_ref().and_then(|index| index.at_or_before(next));
     let (Some((pos, _)), Some(file)) = (entry, segment.open_file()) else { return };
     let range = u64::from(pos)..u64::from(pos).saturating_add(bytes as u64);
-    if range.end <= segment.stable_bytes() {
-        segment.ahead.begin(env, range, |range| file.begin_direct_read(range));
+    let has_whole_batch = segment.indexed_span(range.start).is_none_or(|it| it <= bytes as u64);
+    if range.end <= segment.stable_bytes() && has_whole_batch {
+        segment.ahead.begin(env, range, |range| file.begin_direct_read(range, caching));
     }
 }
 
@@ -254,6 +262,14 @@ impl<E: Env> Inner<E> {
         }
     }
 
+    /// Whether a read is long enough to bypass the page cache, and no reader behind it will ask for the same batches.
+    fn reads_alone(&self, segment: &Segment<E>, from: Offset, limit: Limit) -> bool {
+        let entry = segment.index.borrow().as_ref().and_then(|index| index.at_or_before(from));
+        let left = segment.stable_bytes().saturating_sub(entry.map_or(0, |(pos, _)| pos.into()));
+        left.min(limit.bytes_max as u64) >= self.shared.bounds.direct_read_bytes_min
+            && !self.readers.borrow().want_below(from, self.env.now())
+    }
+
     async fn read_file(
         &self,
         segment: &Rc<Segment<E>>,
@@ -262,11 +278,14 @@ impl<E: Env> Inner<E> {
         chunk: &mut Chunk,
     ) -> Result<bool, ReadError> {
         let want = limit.bytes_max.saturating_add(self.interval() as usize);
-        let mut walk = self.enter(segment, from, want).await?;
+        let access = Access { first_bytes: want, is_alone: self.reads_alone(segment, from, limit) };
+        let mut walk = self.enter(segment, from, access).await?;
         let read = self.read_batches(&mut walk, from, limit, chunk).await;
-        self.read_ahead(segment, walk.pos(), chunk.bytes);
+        if walk.caching() == Caching::Keep {
+            self.read_ahead(segment, walk.pos(), chunk.bytes);
+        }
         if chunk.bytes > limit.bytes_max / 2 {
-            begin_next_read(&self.env, segment, chunk.next, want);
+            begin_next_read(&self.env, segment, chunk.next, want, walk.caching());
         }
         read
     }

@@ -35,10 +35,10 @@ use crate::batch::Batch;
 use crate::checkpoint::{Checkpoint, SLOTS, Slots};
 use crate::config::LogConfig;
 use crate::disk::Promise;
-use crate::env::{Entry, Env, File, Trouble, is_unreadable};
+use crate::env::{Entry, Env, File, Trouble, Unsynced, is_unreadable};
 use crate::epochs::Epochs;
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
-use crate::journal::Registration;
+use crate::journal::{Journal, Registration};
 use crate::mutants::{StoreMutant, is_active};
 use crate::producers::Producers;
 use crate::segment::index::Index;
@@ -125,6 +125,7 @@ struct Scan<'a, E: Env> {
     dir: &'a Path,
     bounds: Bounds,
     scans: &'a Scans,
+    journal: &'a Journal<E>,
     config: &'a LogConfig,
     segments: VecDeque<Rc<Segment<E>>>,
     epochs: Epochs,
@@ -197,7 +198,8 @@ impl<E: Env> Log<E> {
         let (entries, slots) = match env.list(dir).await {
             Ok(entries) => {
                 let evicts = !shared.follows_clean_stop.get();
-                (entries, Checkpoint::read_with(env, dir, identity, evicts).await?)
+                let sync = async |it: Unsynced<'_, E::File>| journal.sync(&[it]).await;
+                (entries, Checkpoint::read_with(env, dir, identity, evicts, sync).await?)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => (Vec::new(), Slots::default()),
             Err(error) => return Err(error.into()),
@@ -216,8 +218,7 @@ impl<E: Env> Log<E> {
             shared.disk.ensure_room_for_files(env, data, config.reserve_percent / 4 * 3).await?;
         }
         if checkpoint.is_none() {
-            // Also when it exists: the crash may have come before its entry was durable.
-            make_dir(env, dir, shared.bounds).await?;
+            env.create_dir(dir).await?;
         }
         if is_new {
             // Another log may have used this directory. Once there is a segment, a replay would write to it.
@@ -271,7 +272,7 @@ impl<E: Env> Log<E> {
             env.sync_dir(dir).await?;
         } else if marked_start > stored_start {
             // A process that was killed may have left it unsynced.
-            journal.sync_dir(dir).await?;
+            journal.sync(&[Unsynced::Dir(dir)]).await?;
         }
         let committed = Offset::new(checkpoint.as_ref().map_or(0, |c| c.committed)).min(end);
         let checkpoint = CheckpointState {
@@ -344,18 +345,6 @@ impl<E: Env> Log<E> {
     }
 }
 
-/// Creates a directory that survives power loss: each new level is synced in its parent.
-async fn make_dir<E: Env>(env: &E, dir: &Path, bounds: Bounds) -> io::Result<()> {
-    env.create_dir(dir).await?;
-    // Topic directory and data directory; syncing one that existed costs little.
-    for above in dir.ancestors().skip(1).take(2) {
-        if !above.as_os_str().is_empty() && !bounds.has(Mutant::ForgetDirSync) {
-            env.sync_dir(above).await?;
-        }
-    }
-    Ok(())
-}
-
 impl<'a, E: Env> Scan<'a, E> {
     fn new(
         env: &'a E,
@@ -369,6 +358,7 @@ impl<'a, E: Env> Scan<'a, E> {
             dir,
             bounds: shared.bounds,
             scans: &shared.scans,
+            journal: shared.journal().expect("the store has started"),
             config,
             segments: VecDeque::new(),
             epochs: Epochs::default(),
@@ -491,14 +481,16 @@ impl<'a, E: Env> Scan<'a, E> {
         let known = checkpoint.is_some_and(|c| Offset::new(c.segment) == last);
         let cut = self.was_cut && !self.bounds.has(Mutant::ForgetCut);
         let known = known && !self.begun && !cut;
-        if cut {
-            let active = self.segments.back().expect("there is an active segment");
-            active.file(self.env, self.dir).await?.sync().await?;
-        }
+        let active = self.segments.back().expect("there is an active segment");
+        let file = if cut { Some(active.file(self.env, self.dir).await?) } else { None };
+        let mut all = Vec::from_iter(file.as_deref().map(Unsynced::File));
         if (suspect || !known) && !self.bounds.has(Mutant::ForgetDirSync) {
-            self.env.sync_dir(self.dir).await?;
+            // Without a checkpoint, the crash may have come before the topic's and the log's directories were durable.
+            let levels = if checkpoint.is_none() { 3 } else { 1 };
+            let dirs = self.dir.ancestors().take(levels).filter(|it| !it.as_os_str().is_empty());
+            all.extend(dirs.map(Unsynced::Dir));
         }
-        Ok(())
+        Ok(self.journal.sync(&all).await?)
     }
 
     /// Loads the checkpoint's state, as far as the segments have its data. Returns the segment in
@@ -654,7 +646,7 @@ impl<'a, E: Env> Scan<'a, E> {
         }
         if self.recovered.batches > before {
             // These batches survived the process. Sync them before anything builds on them.
-            file.sync().await?;
+            self.journal.sync(&[Unsynced::File(&*file)]).await?;
         }
         Ok(())
     }

@@ -192,11 +192,7 @@ impl<E: Env> Log<E> {
             state.segments.iter().cloned().collect()
         };
         idle.iter().for_each(|segment| segment.rest());
-        if !idle.last().is_some_and(|active| {
-            active.is_open() || active.output().is_some() || active.has_work()
-        }) {
-            self.0.claim.take();
-        }
+        self.0.release_unused_claim();
     }
 }
 

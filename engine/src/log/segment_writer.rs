@@ -168,10 +168,14 @@ impl<E: Env> Inner<E> {
         if self.shared.bounds.has(Mutant::AnswerUnwritten) {
             self.on_stored(0, end);
         }
-        if output.is_direct {
+        if range.end >= self.shared.bounds.direct_segment_bytes_min && output.bypass_cache() {
+            // Direct writes take their blocks out of the page cache.
+            segment.checked.forget();
+        }
+        if output.is_direct() {
             self.reserve(segment, output, &range).await?;
         }
-        let (io, completion) = match output.is_direct {
+        let (io, completion) = match output.is_direct() {
             true => (Io::DirectWrite, Completion::of_blocks(range.clone())),
             false => (Io::CachedWrite, Completion { bytes: len, ..Completion::default() }),
         };
@@ -182,7 +186,7 @@ impl<E: Env> Inner<E> {
         let mut state = self.state.borrow_mut();
         state.queue.reserved_bytes -= blocks_added(range.clone());
         self.shared.disk.release(blocks_added(range.clone()));
-        if !output.is_direct {
+        if !output.is_direct() {
             segment.checked.on_append(range);
             match state.required() {
                 Durability::Written => output.file.begin_write_back(WRITE_BACK_BYTES),

@@ -149,7 +149,7 @@ impl<E: Env> Inner<E> {
             return Ok(None);
         }
         let (pos, at) = at.map_or((0, segment.base), |(pos, at)| (u64::from(pos), at));
-        let mut walk = self.walk(segment, pos, at).await?;
+        let mut walk = self.walk_briefly(segment, pos, at).await?;
         while let Some(found) = self.step(&mut walk).await? {
             let batch = found.batch();
             if batch.base_offset() >= bound {

@@ -26,6 +26,7 @@ use std::rc::Rc;
 
 use super::cut_copy::CutCopy;
 use super::holes::Holes;
+use super::walk::Access;
 use super::{Inner, Log, Mutant, Prefix, ReadError, State, Status};
 use crate::checkpoint::Checkpoint;
 use crate::env::{Env, File, Queue};
@@ -247,7 +248,8 @@ impl<E: Env> Inner<E> {
     ) -> Result<(u64, Offset), ReadError> {
         let mut from = offset;
         loop {
-            let mut walk = self.in_turns(self.enter(segment, from, 64 << 10).await?);
+            let mut walk =
+                self.in_turns(self.enter(segment, from, Access::shared(64 << 10)).await?);
             let (begin, at) = (walk.pos(), walk.at());
             let (mut pos, mut end) = (begin, at);
             loop {

@@ -16,7 +16,7 @@ use super::cursor::{Cursor, Found, Source, Step};
 use super::holes::Holes;
 use super::{Inner, Mutant, ReadError};
 use crate::batch::{HEADER_BYTES, Header};
-use crate::env::{BLOCK_ALIGN, Env, File, Open, is_unreadable};
+use crate::env::{BLOCK_ALIGN, Caching, Env, File, Open, is_unreadable};
 use crate::ids::Offset;
 use crate::mutants::{StoreMutant, is_active};
 use crate::segment::{Segment, log_path};
@@ -29,6 +29,24 @@ const DEVICE_BYTES: usize = 256 << 10;
 
 /// The bytes that one read of a search for the next sound batch takes.
 const SEARCH_BYTES: usize = 64 << 10;
+
+/// The first read of a walk that goes on for long, in bytes.
+const SCAN_FIRST_BYTES: usize = 64 << 10;
+
+/// What the reader of a walk expects.
+#[derive(Clone, Copy)]
+pub(super) struct Access {
+    /// The length of the first read.
+    pub first_bytes: usize,
+    /// No other reader is likely to want the same bytes soon, so the page cache need not keep them.
+    pub is_alone: bool,
+}
+
+impl Access {
+    pub fn shared(first_bytes: usize) -> Access {
+        Access { first_bytes, is_alone: false }
+    }
+}
 
 /// A walk over the batches of one segment, in offset order, with gaps only where they may be.
 pub(super) struct Walk<E: Env> {
@@ -48,6 +66,11 @@ impl<E: Env> Walk<E> {
     /// Position of the next batch.
     pub fn pos(&self) -> u64 {
         self.ahead.as_ref().map_or(self.cursor.pos(), |found| found.pos)
+    }
+
+    /// The way of its reads.
+    pub fn caching(&self) -> Caching {
+        self.cursor.caching()
     }
 
     /// Whether the next batch is in memory as a whole.
@@ -82,7 +105,6 @@ impl<E: Env> Walk<E> {
 
 impl<E: Env> Inner<E> {
     /// Walks a segment from the last indexed batch that begins at or before `from`, or from the start.
-    /// The first read takes `first_bytes`.
     ///
     /// An index entry is a hint: if no batch with its offset stands there, the index is thrown away and
     /// the segment is walked from its start.
@@ -90,10 +112,10 @@ impl<E: Env> Inner<E> {
         &self,
         segment: &Rc<Segment<E>>,
         from: Offset,
-        first_bytes: usize,
+        access: Access,
     ) -> Result<Walk<E>, ReadError> {
         if from <= segment.base {
-            return self.walk_in_steps(segment, 0, segment.base, first_bytes).await;
+            return self.walk_in_steps(segment, 0, segment.base, access).await;
         }
         match self.ensure_index(segment).await {
             // The segment has left the log.
@@ -102,14 +124,14 @@ impl<E: Env> Inner<E> {
         }
         let found = segment.index.borrow().as_ref().and_then(|index| index.at_or_before(from));
         let Some((pos, at)) = found else {
-            return self.walk_in_steps(segment, 0, segment.base, first_bytes).await;
+            return self.walk_in_steps(segment, 0, segment.base, access).await;
         };
-        let mut walk = self.walk_in_steps(segment, pos.into(), at, first_bytes).await?;
+        let mut walk = self.walk_in_steps(segment, pos.into(), at, access).await?;
         if self.shared.bounds.has(Mutant::TrustIndex) {
             return Ok(walk);
         }
         // The caller may not want a long batch. If it does, it checks it.
-        let is_long = |next: &Header| next.size() > first_bytes.max(SKIPPED_BYTES_MAX);
+        let is_long = |next: &Header| next.size() > access.first_bytes.max(SKIPPED_BYTES_MAX);
         if walk.cursor.peek().await?.is_some_and(|next| next.base_offset() == at && is_long(next)) {
             return Ok(walk);
         }
@@ -133,7 +155,7 @@ impl<E: Env> Inner<E> {
                     "an index entry is wrong; the index is rebuilt");
                 *segment.index.borrow_mut() = None;
                 segment.indexed.set(0);
-                self.walk_in_steps(segment, 0, segment.base, first_bytes).await
+                self.walk_in_steps(segment, 0, segment.base, access).await
             }
         }
     }
@@ -145,7 +167,19 @@ impl<E: Env> Inner<E> {
         pos: u64,
         at: Offset,
     ) -> Result<Walk<E>, ReadError> {
-        self.walk_in_steps(segment, pos, at, 64 << 10).await
+        self.walk_in_steps(segment, pos, at, Access::shared(SCAN_FIRST_BYTES)).await
+    }
+
+    /// The same for a search that is likely to end before the next entry of the index.
+    pub(super) async fn walk_briefly(
+        &self,
+        segment: &Rc<Segment<E>>,
+        pos: u64,
+        at: Offset,
+    ) -> Result<Walk<E>, ReadError> {
+        let first_bytes = segment.indexed_span(pos).map_or(SCAN_FIRST_BYTES, |it| it as usize);
+        let is_alone = segment.size.get() >= self.shared.bounds.direct_read_bytes_min;
+        self.walk_in_steps(segment, pos, at, Access { first_bytes, is_alone }).await
     }
 
     /// Makes a walk wait for the shard's turn before each long batch: see [`Cursor::take_turns`].
@@ -159,16 +193,30 @@ impl<E: Env> Inner<E> {
         segment: &Rc<Segment<E>>,
         pos: u64,
         at: Offset,
-        first_bytes: usize,
+        access: Access,
     ) -> Result<Walk<E>, ReadError> {
         let source = self.source_of(segment).await?;
-        let cursor = Cursor::over(source, pos, segment.size.get(), first_bytes);
+        // A read that ends inside a long batch would be repeated, so only the header comes first.
+        let is_long =
+            |span: u64| span > access.first_bytes.saturating_add(SKIPPED_BYTES_MAX) as u64;
+        let first_bytes = match segment.indexed_span(pos).is_some_and(is_long) {
+            true => HEADER_BYTES,
+            false => access.first_bytes,
+        };
+        let mut cursor = Cursor::over(source, pos, segment.size.get(), first_bytes);
+        if access.is_alone {
+            cursor.prefer_direct_reads();
+        }
         Ok(self.walk_of(segment, cursor, at))
     }
 
     pub(super) async fn source_of(&self, segment: &Rc<Segment<E>>) -> io::Result<Source<E>> {
         if !segment.is_uncreated.get() {
-            return Ok(Source::Segment(self.file_to_read(segment).await?, segment.clone()));
+            return Ok(Source::Segment(
+                self.file_to_read(segment).await?,
+                segment.clone(),
+                Caching::Keep,
+            ));
         }
         let all = Vec::from_iter(segment.tail.borrow().bytes(0..segment.size.get())).concat();
         Ok(Source::Memory(all.into()))

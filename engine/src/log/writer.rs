@@ -17,7 +17,7 @@ use zerocopy::IntoBytes;
 use super::{AppendError, Durability, Inner, Mutant, State, Status};
 use crate::batch::{Checked, Header, Stamp};
 use crate::disk::{DECISION_PERCENT, EMPTY_MARKER_PERCENT, MARKER_PERCENT, blocks_added};
-use crate::env::{Env, Queue, Trouble, patiently};
+use crate::env::{Env, Queue, Trouble, Unsynced, patiently};
 use crate::epochs::TooManyEpochs;
 use crate::ids::Offset;
 use crate::journal::{At, Kind};
@@ -263,7 +263,7 @@ impl<E: Env> Inner<E> {
         if self.shared.bounds.has(Mutant::ForgetDirSync) {
             return Ok(());
         }
-        self.patiently(async || self.journal().sync_dir(&self.dir).await).await
+        self.patiently(async || self.journal().sync(&[Unsynced::Dir(&self.dir)]).await).await
     }
 
     /// Retries `what` until there is a descriptor for it, or the log has ended.

@@ -23,7 +23,9 @@ const SMALL_WRITE_BYTES: u64 = 64 << 10;
 
 pub(crate) struct Output<E: Env> {
     pub file: E::File,
-    pub is_direct: bool,
+    /// It has yet to try direct I/O.
+    may_be_direct: Cell<bool>,
+    is_direct: Cell<bool>,
     /// The batches' bytes in the file's last block.
     last_block: RefCell<Vec<u8>>,
     /// Two positions of the recent past, the older first, each with its time.
@@ -31,24 +33,40 @@ pub(crate) struct Output<E: Env> {
 }
 
 impl<E: Env> Output<E> {
-    /// Takes over a file whose batches end at `end`.
-    pub async fn new(file: E::File, end: u64, is_direct: bool, now: Instant) -> io::Result<Self> {
+    /// Takes over a file whose batches end at `end`. It writes through the page cache until [`Output::bypass_cache`].
+    pub async fn new(
+        file: E::File,
+        end: u64,
+        may_be_direct: bool,
+        now: Instant,
+    ) -> io::Result<Self> {
         let mut last_block = Vec::new();
         let len = end as usize % BLOCK_ALIGN;
-        if is_direct && len > 0 {
+        if may_be_direct && len > 0 {
             file.disable_read_ahead();
             last_block = file.read_at(end - len as u64, len).await?.to_vec();
             if last_block.len() < len {
                 return Err(io::Error::other("the segment is shorter than it was"));
             }
         }
-        let is_direct = is_direct && file.bypass_cache();
         Ok(Output {
             file,
-            is_direct,
+            may_be_direct: may_be_direct.into(),
+            is_direct: false.into(),
             last_block: last_block.into(),
             passed: [(end, now); 2].into(),
         })
+    }
+
+    pub fn is_direct(&self) -> bool {
+        self.is_direct.get()
+    }
+
+    /// Changes to direct I/O, if the store and the file system allow that. Returns whether it has changed.
+    pub fn bypass_cache(&self) -> bool {
+        let has_changed = self.may_be_direct.take() && self.file.bypass_cache();
+        self.is_direct.update(|it| it || has_changed);
+        has_changed
     }
 
     /// Appends to `into` the last `len` bytes that were written, or as many as it knows. All before those are durable.
@@ -76,7 +94,7 @@ impl<E: Env> Output<E> {
     /// Writes `parts`, which come from a [tail](super::tail), at the end of the batches.
     pub async fn write(&self, parts: Vec<Slice>, range: Range<u64>) -> io::Result<()> {
         let mut last_block = self.last_block.borrow().clone();
-        if self.is_direct {
+        if self.is_direct() {
             let pos = range.start - last_block.len() as u64;
             if is_active(StoreMutant::ForgetLastBlock) {
                 last_block.fill(0);

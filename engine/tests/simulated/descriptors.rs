@@ -154,6 +154,40 @@ fn readers_borrow_the_descriptors_of_writers_and_give_them_back() {
 }
 
 #[test]
+fn readers_take_the_descriptors_of_logs_that_are_flushed() {
+    const LOGS: i32 = 40;
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let bounds =
+            Bounds { old_files_max: 4, written_files_max: LOGS as usize, ..Bounds::default() };
+        let mut logs = Vec::new();
+        let store = Store::open_with(&env, "/data", {
+            let mut options = StoreOptions::default();
+            options.bounds = bounds;
+            options
+        });
+        let store = store.await.expect("a healthy disk");
+        for index in 0..LOGS {
+            logs.push(open(&env, index, LogConfig::default(), store.shared()).await);
+            append(&logs[index as usize], 1);
+        }
+        // The journal has flushed them by then, and the cache has given its memory back.
+        env.sleep_until(env.now().after(Duration::from_secs(100))).await;
+        for fails in [false, false, true] {
+            if fails {
+                node.disk().fail(Fault::emfile(OpKind::Open));
+            }
+            for log in &logs {
+                log.find_time(Timestamp(0), log.end()).await.expect("its file is open");
+            }
+        }
+    })
+    .expect("it runs");
+}
+
+#[test]
 fn more_logs_are_written_to_than_there_are_descriptors() {
     const LOGS: i32 = 60;
     for seed in 0..20 {

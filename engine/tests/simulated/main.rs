@@ -1,6 +1,7 @@
 //! The engine's tests that know no real time. `SEED` and `SEEDS` choose the seeds.
 
 mod crash;
+mod crowds;
 mod cut_copies;
 mod damage;
 mod descriptors;

@@ -93,6 +93,8 @@ impl World {
             checkpoint_bytes: random.between(1_000, 50_000),
             unflushed_bytes_max: random.between(1_000, 50_000),
             span_bytes_min: 1,
+            direct_read_bytes_min: 1,
+            direct_segment_bytes_min: random.below(3) * 2_000,
             rewritten_bytes_max: if keys.is_multiple_of(3) { 700 } else { 1 << 30 },
             old_files_max: 2,
             ..Bounds::default()

@@ -327,7 +327,10 @@ fn a_busy_log_reserves_space_and_gives_it_back() {
         let log = store.log_with("t", config).await.unwrap();
         write(&log, b"quiet").await;
         sleep(env, 3).await;
-        assert_eq!(len(&node, FIRST), 4_096);
+        assert_eq!(len(&node, FIRST), log.log().size(), "a short segment has no padding");
+        write(&log, &[1; 17_000]).await;
+        sleep(env, 3).await;
+        assert_eq!(len(&node, FIRST), 5 * 4_096);
         for _ in 0..6 {
             write(&log, &[1; 200_000]).await;
         }

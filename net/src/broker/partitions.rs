@@ -83,8 +83,8 @@ use stale::{Stale, is_spare};
 use table::{Place, Table};
 use unopened::Unopened;
 
-/// Partitions that are closed concurrently. Their syncs share commits of the file system's journal.
-const CLOSING_MAX: usize = 32;
+/// Partitions that are closed, or write their checkpoints, concurrently. They share flushes of their volume.
+const FLUSHING_MAX: usize = 64;
 
 /// The partitions whose files all active shards together remove at a time. Each may take a device's thread for seconds.
 const PURGING_MAX: usize = 4;
@@ -793,10 +793,14 @@ impl<E: NetEnv> Partitions<E> {
                 cx.stores.store_extent(cx.env(), partition.log()).await;
             }
         });
-        // Each opens files for its checkpoint, so a low limit of descriptors allows fewer at a time.
-        let closing_max = self.cx.options().bounds.old_files_max.clamp(1, CLOSING_MAX);
-        bounded(self.cx.env(), Queue::Storage, closing_max, each).await;
+        bounded(self.cx.env(), Queue::Storage, self.flushing_max(), each).await;
+        self.cx.stores.sync_extents(self.cx.env(), usize::MAX, self.flushing_max()).await;
         failed.get()
+    }
+
+    /// How many logs may write their checkpoints at a time. Each opens files, so a low limit of descriptors allows fewer.
+    fn flushing_max(&self) -> usize {
+        self.cx.options().bounds.old_files_max.clamp(1, FLUSHING_MAX)
     }
 }
 

@@ -15,13 +15,15 @@ use futures_lite::future::or;
 use nix::libc;
 
 use super::device::Device;
+use super::direct::DirectRead;
 use super::paced::Pacer;
 use super::{RealEnv, paced, space_of, syscalls};
 use crate::env::descriptor::Descriptor;
 use crate::env::memory::Pages;
 use crate::env::read_buffer::ReadBuffer;
 use crate::env::{
-    self, BLOCK_ALIGN, BegunRead, Env, Gone, LONG_READ_BYTES, Open, Piece, Region, Slice, Space,
+    self, BLOCK_ALIGN, BegunRead, Caching, Env, Gone, LONG_READ_BYTES, Open, Piece, Region, Slice,
+    Space, begin_read,
 };
 use crate::histogram::Histogram;
 use crate::time::Instant;
@@ -74,7 +76,7 @@ fn counted(error: impl Into<io::Error>) -> io::Error {
 }
 
 /// Whether the ring has given an operation back, as it does when the kernel cannot start a worker.
-fn has_not_run(error: &io::Error) -> bool {
+pub(super) fn has_not_run(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ECANCELED | libc::EINTR | libc::EAGAIN))
 }
 
@@ -244,6 +246,21 @@ impl RealFile {
         }
         count_miss(bytes.len() - cached);
         Ok(bytes)
+    }
+
+    /// Reads past the page cache, unless that has the range or the file system refuses.
+    async fn read_direct(&self, range: Range<u64>) -> io::Result<Option<Slice>> {
+        if range.is_empty() || syscalls::is_cached(&self.file, &range) {
+            return Ok(None);
+        }
+        let permit = self.device.reads.take(self.env.now()).await;
+        let len = (range.end - range.start) as usize;
+        let buffer = ReadBuffer::new(paced::blocks(range.start, len))?;
+        let Some(read) = DirectRead::new(&self.env, &self.device, &self.file, range, buffer) else {
+            return Ok(None);
+        };
+        count_miss(len);
+        read.run(Some(permit)).await.map(Some).map_err(counted)
     }
 
     /// Reads and copies on a thread, so that the shard stays free for writes.
@@ -435,21 +452,42 @@ impl env::File for RealFile {
         &self,
         pos: u64,
         len: usize,
+        caching: Caching,
         on_miss: impl Fn(u64),
     ) -> io::Result<Slice> {
-        match (len >= LONG_READ_BYTES).then(|| self.pacer()).flatten() {
-            Some(pacer) => Box::pin(self.read_paced(pacer, pos, len, || on_miss(pos))).await,
-            None => self.read_buffered(pos, len, on_miss).await,
+        if let Some(pacer) = (len >= LONG_READ_BYTES).then(|| self.pacer()).flatten() {
+            return Box::pin(self.read_paced(pacer, pos, len, || on_miss(pos))).await;
         }
+        if caching == Caching::Bypass
+            && let Some(read) = Box::pin(self.read_direct(pos..pos + len as u64)).await?
+        {
+            return Ok(read);
+        }
+        self.read_buffered(pos, len, on_miss).await
     }
 
-    fn begin_direct_read(&self, range: Range<u64>) -> Option<BegunRead> {
-        let (pos, len, pacer) = (range.start, (range.end - range.start) as usize, self.pacer()?);
-        if !pacer.scheduler.reads_directly() || syscalls::is_cached(&self.file, &range) {
+    fn prefers_direct_reads(&self) -> bool {
+        let scheduler = self.device.scheduler.borrow();
+        self.device.is_local()
+            && scheduler.as_ref().is_some_and(|it| it.prefers_direct_reads(self.env.now()))
+    }
+
+    fn begin_direct_read(&self, range: Range<u64>, caching: Caching) -> Option<BegunRead> {
+        let (pos, len, pacer) = (range.start, (range.end - range.start) as usize, self.pacer());
+        let bypasses = match &pacer {
+            Some(pacer) => pacer.scheduler.reads_directly(),
+            None => caching == Caching::Bypass,
+        };
+        if !bypasses || syscalls::is_cached(&self.file, &range) {
             return None;
         }
         // It takes no permit, which it would hold until its reader comes. The pool bounds these reads.
         let (pages, file) = (ReadBuffer::pooled(paced::blocks(pos, len))?, self.file.clone());
+        let Some(pacer) = pacer else {
+            let read = DirectRead::new(&self.env, &self.device, &file, range, pages)?;
+            count_miss(len);
+            return Some(begin_read(&self.env, read.run(None)));
+        };
         let read = self.device.threads.start(move || {
             let direct = paced::reopen_direct(&file).ok_or(io::ErrorKind::Unsupported)?;
             count_miss(len);

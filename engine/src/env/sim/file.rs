@@ -15,9 +15,9 @@ use super::executor::Group;
 use super::node::{Node, nothing};
 use super::{SimEnv, paced};
 use crate::env::{
-    BLOCK_ALIGN, BegunRead, Env, File, Gone, Open, Piece, Queue, Slice, Space, noting_miss,
+    BLOCK_ALIGN, BegunRead, Caching, Env, File, Gone, Open, Piece, Slice, Space, begin_read,
+    noting_miss,
 };
-use crate::wait::Watch;
 
 /// An open file on a [`super::SimDisk`]. Belongs to one life of its node: after a kill its
 /// operations never complete.
@@ -42,6 +42,15 @@ impl SimFile {
 
     fn at_once(&self, op: Op) -> io::Result<Done> {
         self.node.at_once(self.life, op)
+    }
+
+    /// Reads past the page cache, without giving way to syncs.
+    async fn read_direct(&self, range: Range<u64>) -> io::Result<Slice> {
+        let (pos, len) = (range.start, (range.end - range.start) as usize);
+        match self.start(Op::Read { file: self.id, pos, len }).await? {
+            Done::Bytes(bytes) => paced::as_direct(&bytes),
+            other => unreachable!("a read ended as {other:?}"),
+        }
     }
 
     fn assert_aligned(&self, bytes: &[u8], pos: u64) {
@@ -151,9 +160,13 @@ impl File for SimFile {
         &self,
         pos: u64,
         len: usize,
+        caching: Caching,
         on_miss: impl Fn(u64),
     ) -> io::Result<Slice> {
         let range = pos..pos + len as u64;
+        if caching == Caching::Bypass && !self.node.is_cached(self.id, &range) {
+            return Box::pin(self.read_direct(range)).await;
+        }
         let pacer = paced::pacer(&self.env, len).filter(|_| !self.node.is_cached(self.id, &range));
         let Some(scheduler) = pacer else {
             return noting_miss(self.read_at(pos, len), || on_miss(pos)).await;
@@ -169,20 +182,22 @@ impl File for SimFile {
         noting_miss(Box::pin(read), || on_miss(pos)).await
     }
 
-    fn begin_direct_read(&self, range: Range<u64>) -> Option<BegunRead> {
-        let scheduler = paced::pacer(&self.env, (range.end - range.start) as usize)?;
+    fn prefers_direct_reads(&self) -> bool {
+        let scheduler = self.env.0.scheduler.borrow();
+        scheduler.as_ref().is_some_and(|it| it.prefers_direct_reads(self.env.now()))
+            && self.node.draw(2) == 0
+    }
+
+    fn begin_direct_read(&self, range: Range<u64>, caching: Caching) -> Option<BegunRead> {
+        let scheduler = paced::pacer(&self.env, (range.end - range.start) as usize);
+        if scheduler.is_none() && caching == Caching::Keep {
+            return None;
+        }
         // It may outlive this handle.
         let own = SimFile::new(self.env.clone(), self.node.reopen(self.life, self.id)?, Open::Read);
-        let (outcome, is_done) = (Rc::new(Cell::new(None)), Watch::new(0));
-        let (its_outcome, its_done) = (outcome.clone(), is_done.clone());
-        self.env.spawn(Queue::Storage, async move {
-            let read = paced::read(&own.env, &scheduler, own.id, range).await;
-            its_outcome.set(Some(read.and_then(|bytes| paced::as_direct(&bytes))));
-            its_done.raise(1);
-        });
-        Some(Box::pin(async move {
-            let _ = is_done.reach(1).await;
-            outcome.take().expect("it is set before the watch rises")
+        Some(begin_read(&self.env, async move {
+            let Some(scheduler) = scheduler else { return own.read_direct(range).await };
+            paced::as_direct(&paced::read(&own.env, &scheduler, own.id, range).await?)
         }))
     }
 

@@ -146,3 +146,27 @@ fn only_syncs_that_follow_each_other_make_reads_give_way() {
     };
     assert_eq!([0, 1_000, 2_000, 2_050].map(is_syncing_after), [false, false, false, true]);
 }
+
+#[test]
+fn a_slow_device_is_only_probed_until_it_turns_out_fast() {
+    let (mut pacer, mut now) = (Pacer::default(), Instant::ZERO);
+    // Offers a hundred reads of a mebibyte, and counts those that bypass the page cache.
+    let mut direct_reads = |pause: Duration, micros: u64| {
+        now = now.after(pause);
+        let is_direct = |_: &u32| {
+            let begun = now;
+            now = now.after(Duration::from_micros(micros));
+            let is_direct = pacer.may_be_fast(begun);
+            if is_direct {
+                pacer.on_read(1 << 20, begun..now);
+            }
+            is_direct
+        };
+        (0..100).filter(is_direct).count() as u32
+    };
+    assert_eq!(direct_reads(Duration::ZERO, 5_000), PROBES);
+    assert_eq!(direct_reads(PROBE_EVERY / 2, 300), 0);
+    assert_eq!(direct_reads(PROBE_EVERY, 5_000), PROBES);
+    assert_eq!(direct_reads(PROBE_EVERY, 300), 100);
+    assert!(direct_reads(Duration::ZERO, 5_000) <= 2 * PROBES, "many readers saturate it");
+}

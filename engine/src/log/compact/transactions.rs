@@ -10,6 +10,7 @@ use crate::compaction::aborts::Aborts;
 use crate::compaction::plan::Survey;
 use crate::env::Env;
 use crate::ids::{Offset, ProducerId};
+use crate::log::walk::Access;
 use crate::log::{Mutant, ReadError};
 use crate::segment::markers::Ended;
 
@@ -60,7 +61,10 @@ impl<E: Env> Round<'_, E> {
         let mut open = BTreeSet::new();
         let all = self.segments.iter().zip(&self.extents);
         for (segment, _) in all.filter(|(_, it)| it.end > dirty.from && it.base < dirty.to) {
-            let mut walk = self.log.enter(segment, dirty.from.max(segment.base), 64 << 10).await?;
+            let mut walk = self
+                .log
+                .enter(segment, dirty.from.max(segment.base), Access::shared(64 << 10))
+                .await?;
             while let Some(found) = self.log.step(&mut walk).await? {
                 let (batch, kind) = (found.batch(), found.batch().attributes());
                 if let Some(producer) = batch.producer()

@@ -84,6 +84,8 @@ impl World {
         let bounds = Bounds {
             checkpoint_bytes: random.between(1_000, 9_000),
             unflushed_bytes_max: random.between(1_000, 9_000),
+            direct_read_bytes_min: 1,
+            direct_segment_bytes_min: [0, 0, 1_500][seed as usize % 3],
             mutant,
             ..Bounds::default()
         };

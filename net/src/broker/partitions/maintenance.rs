@@ -13,6 +13,7 @@ use engine::wait::Watch;
 use futures_lite::future;
 use replication::Partition;
 
+use crate::broker::concurrency::overlapped;
 use crate::broker::extents::{PAUSES_PER_FULL_ROUND, ROUND_PAUSE, WRITES_PER_PAUSE};
 use crate::broker::opening;
 use crate::broker::partitions::Partitions;
@@ -31,6 +32,9 @@ type Dir = Option<usize>;
 /// One kind of chore on one shard.
 struct Chores<C> {
     chore: C,
+    /// The most logs without unwritten batches that it works on at a time. Those share their flushes. The writes of all
+    /// others would reach the device in one burst, so they go one by one.
+    quiet_at_once: usize,
     /// The log directories whose round has not ended, each with the partitions of an early round that has to follow it.
     busy: RefCell<BTreeMap<Dir, Vec<TopicPartition>>>,
 }
@@ -41,10 +45,11 @@ async fn look_after<E: NetEnv>(
     partitions: Rc<Partitions<E>>,
     every: Duration,
     early: Watch,
+    quiet_at_once: usize,
     chore: impl AsyncFn(&Partition<E>) -> Result<(), ReadError> + 'static,
 ) {
     let every = every.max(CHORES_EVERY_MIN);
-    let chores = Rc::new(Chores { chore, busy: RefCell::default() });
+    let chores = Rc::new(Chores { chore, quiet_at_once, busy: RefCell::default() });
     let mut seen = early.value();
     loop {
         partitions.cx.unparked().await;
@@ -81,23 +86,38 @@ fn by_dir<E: NetEnv>(partitions: &Rc<Partitions<E>>) -> BTreeMap<Dir, Vec<TopicP
     all
 }
 
-/// Does a chore for the partitions of one log directory, one after the other. Repeats that after a missed early round.
+/// Does a chore for the partitions of one log directory. Repeats that after a missed early round.
 async fn round<E: NetEnv>(
     partitions: Rc<Partitions<E>>,
     chores: Rc<Chores<impl AsyncFn(&Partition<E>) -> Result<(), ReadError>>>,
     dir: Dir,
     mut ids: Vec<TopicPartition>,
 ) {
+    let work = async |id: TopicPartition| {
+        let is_running = partitions.cx.phase.stopping.value() == 0;
+        let Some(partition) = partitions.opened(id).filter(|_| is_running) else { return };
+        if let Err(error) = (chores.chore)(&partition).await {
+            tracing::warn!(%id, %error, "maintenance of a log failed");
+        }
+        partitions.cx.env().turn().await;
+    };
+    let is_quiet = |id: &TopicPartition| {
+        chores.quiet_at_once > 1
+            && partitions.opened(*id).is_some_and(|it| it.log().is_written_out())
+    };
     while !ids.is_empty() {
-        for id in ids {
-            if partitions.cx.phase.stopping.value() > 0 {
-                return;
+        // Each is looked at just before its turn: a round may take seconds.
+        let mut busy = Vec::new();
+        let quiet = ids.into_iter().filter(|id| {
+            let is_quiet = is_quiet(id);
+            if !is_quiet {
+                busy.push(*id);
             }
-            let Some(partition) = partitions.opened(id) else { continue };
-            if let Err(error) = (chores.chore)(&partition).await {
-                tracing::warn!(%id, %error, "maintenance of a log failed");
-            }
-            partitions.cx.env().turn().await;
+            is_quiet
+        });
+        overlapped(chores.quiet_at_once, quiet.map(&work)).await;
+        for id in busy {
+            work(id).await;
         }
         ids = chores.busy.borrow_mut().insert(dir, Vec::new()).unwrap_or_default();
     }
@@ -123,15 +143,22 @@ pub async fn store_extents<E: NetEnv>(partitions: Rc<Partitions<E>>) {
             all_at = env.now().after(pause * PAUSES_PER_FULL_ROUND);
             partitions.for_each(|id, _| _ = ids.insert(id));
         }
+        let mut written = 0;
         for id in ids {
             let Some(partition) = partitions.opened(id) else { continue };
             let has_written = partitions.cx.stores.store_extent(env, partition.log()).await;
             drop(partition);
-            if has_written && stops_within(pause / WRITES_PER_PAUSE).await {
-                return;
+            written += usize::from(has_written);
+            if written == WRITES_PER_PAUSE {
+                written = 0;
+                partitions.cx.stores.sync_extents(env, 1, 1).await;
+                if stops_within(pause).await {
+                    return;
+                }
             }
             env.turn().await;
         }
+        partitions.cx.stores.sync_extents(env, 1, 1).await;
     }
 }
 
@@ -148,24 +175,33 @@ pub(crate) fn begin<E: NetEnv>(partitions: &Rc<Partitions<E>>) {
     env.spawn(Queue::Background, opening::open_own(partitions.clone()));
     env.spawn(Queue::Background, store_extents(partitions.clone()));
     super::repair::begin(partitions);
-    let maintain =
-        look_after(partitions.clone(), options.maintain_every, Watch::default(), async |log| {
-            log.maintain().await
-        });
+    let maintain = look_after(
+        partitions.clone(),
+        options.maintain_every,
+        Watch::default(),
+        partitions.flushing_max(),
+        async |log| log.maintain().await,
+    );
     env.spawn(Queue::Background, maintain);
     let owner = partitions.clone();
     let retain = async move |partition: &Partition<E>| {
         let is_exempt = follows_source(&owner.cx.image(), partition.log().identity().topic);
         if is_exempt { Ok(()) } else { partition.retain().await }
     };
-    let retain =
-        look_after(partitions.clone(), options.retain_every, partitions.retention.clone(), retain);
+    let retain = look_after(
+        partitions.clone(),
+        options.retain_every,
+        partitions.retention.clone(),
+        1,
+        retain,
+    );
     env.spawn(Queue::Background, retain);
     // A separate task: the others may wait for a descriptor that this one releases.
     let rest = look_after(
         partitions.clone(),
         options.maintain_every,
         Watch::default(),
+        1,
         async |partition| {
             partition.log().rest();
             Ok(())

@@ -13,8 +13,8 @@ use crate::broker::partitions::Partitions;
 use crate::env::NetEnv;
 
 /// Partitions that a shard opens concurrently. They wait for the device, and their
-/// syncs share commits of the file system's journal.
-const OPENING_MAX: usize = 32;
+/// syncs share flushes of their volume.
+const OPENING_MAX: usize = 64;
 /// Delay before reopening a partition that found its device full, for each thousand that wait.
 const OPEN_AGAIN: Duration = Duration::from_secs(1);
 

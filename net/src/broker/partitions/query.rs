@@ -9,6 +9,7 @@ use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::log::retention::DeleteError;
 use engine::log::{ReadError, Timed};
 use engine::mutants::is_active;
+use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::producers::ActiveProducer;
 use engine::time::Timestamp;
 use replication::{Isolation, Partition};
@@ -231,8 +232,11 @@ pub(crate) async fn tell_all<E: NetEnv>(
         return Box::pin(overlapped(at_once, asks.into_iter().map(&tell))).await;
     }
     let mut told = Vec::with_capacity(asks.len());
-    for ask in asks {
-        told.push(tell(ask).await);
+    for round in asks.chunks(ROUND_ITEMS_MAX) {
+        partitions.prefetch(round.iter().map(|ask| (ask.partition(), 0)));
+        for ask in round {
+            told.push(tell(ask.clone()).await);
+        }
     }
     told
 }

@@ -4,17 +4,17 @@
 //! the partition. It is exact after a clean stop. While the broker runs it lags, and no request waits for it.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
 use engine::crc::crc32c;
-use engine::env::{Env, File, Open};
-use engine::ids::{LeaderEpoch, Offset, TopicPartition};
-use engine::log::Log;
+use engine::env::{Env, File, Open, Unsynced};
+use engine::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use engine::log::recovery::Extent;
+use engine::log::{Log, Shared};
 use engine::wait::Turns;
 
 use crate::broker::inventory;
@@ -28,8 +28,8 @@ const BODY_BYTES: usize = 20;
 pub(crate) const PAUSES_PER_FULL_ROUND: u32 = 60;
 /// The pause between two rounds over a shard's changed logs.
 pub(crate) const ROUND_PAUSE: Duration = Duration::from_secs(1);
-/// Most writes in that much time. Each flushes the device, which producers wait for too.
-pub(crate) const WRITES_PER_PAUSE: u32 = 10;
+/// Most writes between two pauses. They go to the page cache, and one topic's file is synced with each pause.
+pub(crate) const WRITES_PER_PAUSE: usize = 32;
 
 fn encode(extent: Extent) -> Vec<u8> {
     let mut slot = Vec::with_capacity(SLOT_BYTES);
@@ -57,11 +57,24 @@ fn position(id: TopicPartition) -> u64 {
     u64::from(id.partition.0.unsigned_abs()) * SLOT_BYTES as u64
 }
 
+/// Makes the slots of a topic in the log directory `data` durable.
+pub(super) async fn sync<E: Env>(
+    env: &E,
+    shared: &Shared<E>,
+    data: &Path,
+    topic: TopicId,
+) -> io::Result<()> {
+    let file = env.open_file(&inventory::extents_path(data, topic), Open::Write).await?;
+    inventory::sync(env, shared, Unsynced::File(&file)).await
+}
+
 /// One shard's slots in one log directory, which is `data` in all methods.
 #[derive(Default)]
 pub(crate) struct Extents {
     /// The content of the slots that were read or written.
     stored: RefCell<BTreeMap<TopicPartition, Extent>>,
+    /// The topics whose files have slots that are not durable.
+    unsynced: RefCell<BTreeSet<TopicId>>,
     /// Held during a write in the background, which must not overtake a later one.
     pub background: Turns,
 }
@@ -116,7 +129,12 @@ impl Extents {
         })
     }
 
-    /// Brings a log's slot up to date. A new slot takes nothing of the volume's reserve.
+    /// Up to so many topics whose files the caller has to [`sync`].
+    pub fn take_unsynced(&self, count: usize) -> Vec<TopicId> {
+        std::iter::from_fn(|| self.unsynced.borrow_mut().pop_first()).take(count).collect()
+    }
+
+    /// Brings a log's slot up to date, not yet durably. A new slot takes nothing of the volume's reserve.
     pub async fn write<E: Env>(&self, env: &E, data: &Path, log: &Log<E>) -> io::Result<()> {
         let id = log.identity();
         if self.changed(log).is_some() && !self.stored.borrow().contains_key(&id) {
@@ -128,13 +146,9 @@ impl Extents {
         // The log of a deleted topic has no extent, so the topic's file is not created again.
         let Some(extent) = self.changed(log) else { return Ok(()) };
         let path = inventory::extents_path(data, id.topic);
-        let file = match env.open_file(&path, Open::Write).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !log.is_retired() => {
-                inventory::open_or_create(env, &path).await?
-            }
-            opened => opened?,
-        };
-        file.write_synced(encode(extent), position(id)).await?;
+        let file = inventory::open_or_create(env, &path, || !log.is_retired()).await?;
+        file.write_at(encode(extent), position(id)).await?;
+        self.unsynced.borrow_mut().insert(id.topic);
         if !log.is_retired() {
             self.stored.borrow_mut().insert(id, extent);
         }

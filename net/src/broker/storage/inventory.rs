@@ -13,8 +13,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use engine::env::{Env, File, Open, patiently};
+use engine::env::{Env, File, Open, Unsynced, patiently};
 use engine::ids::{TopicId, TopicPartition};
+use engine::log::Shared;
 
 const PREFIX: &str = "inventory-";
 const EXTENTS: &str = "extents";
@@ -41,15 +42,43 @@ fn position(id: TopicPartition) -> u64 {
     id.partition.0.unsigned_abs().into()
 }
 
-async fn store(file: &impl File, id: TopicPartition, byte: u8) -> io::Result<()> {
-    file.write_at(vec![byte], position(id)).await?;
-    // A failed sync is final, even for lack of space: the page cache may have dropped the write.
-    file.sync().await.map_err(io::Error::other)
+/// Makes one thing in a store durable, together with what its other tasks need.
+pub(super) async fn sync<E: Env>(
+    env: &E,
+    shared: &Shared<E>,
+    what: Unsynced<'_, E::File>,
+) -> io::Result<()> {
+    match shared.journal() {
+        Some(journal) => journal.sync(&[what]).await,
+        None => what.sync(env).await,
+    }
 }
 
-/// Opens a file that any shard may be the first to write.
-pub(crate) async fn open_or_create<E: Env>(env: &E, path: &Path) -> io::Result<E::File> {
-    match env.open_file(path, Open::Create).await {
+async fn store<E: Env>(
+    env: &E,
+    shared: &Shared<E>,
+    file: &E::File,
+    id: TopicPartition,
+    byte: u8,
+) -> io::Result<()> {
+    file.write_at(vec![byte], position(id)).await?;
+    // A failed sync is final, even for lack of space: the page cache may have dropped the write.
+    sync(env, shared, Unsynced::File(file)).await.map_err(io::Error::other)
+}
+
+/// Opens a file that any shard may be the first to write, unless it `creates` none any more.
+pub(super) async fn open_or_create<E: Env>(
+    env: &E,
+    path: &Path,
+    creates: impl Fn() -> bool,
+) -> io::Result<E::File> {
+    let created = match env.open_file(path, Open::Write).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && creates() => {
+            env.open_file(path, Open::Create).await
+        }
+        opened => return opened,
+    };
+    match created {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             env.open_file(path, Open::Write).await
         }
@@ -78,27 +107,37 @@ pub(crate) async fn has<E: Env>(env: &E, data: &Path, id: TopicPartition) -> io:
 }
 
 /// Lists a partition durably. [`io::ErrorKind::StorageFull`] if less than half of the volume's reserve is left.
-pub(crate) async fn add<E: Env>(env: &E, data: &Path, id: TopicPartition) -> io::Result<()> {
+pub(crate) async fn add<E: Env>(
+    env: &E,
+    shared: &Shared<E>,
+    data: &Path,
+    id: TopicPartition,
+) -> io::Result<()> {
     let path = path(data, id.topic);
     patiently(env, async || {
         let space = env.space(data).await?;
         if space.usable_bytes < space.reserved_bytes() / 2 {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let file = open_or_create(env, &path).await?;
+        let file = open_or_create(env, &path, || true).await?;
         if file.size().await? == 0 {
-            env.sync_dir(data).await?;
+            sync(env, shared, Unsynced::Dir(data)).await?;
         }
-        store(&file, id, LISTED).await
+        store(env, shared, &file, id, LISTED).await
     })
     .await
 }
 
 /// Strikes a partition off durably, if it is listed.
-pub(crate) async fn remove<E: Env>(env: &E, data: &Path, id: TopicPartition) -> io::Result<()> {
+pub(crate) async fn remove<E: Env>(
+    env: &E,
+    shared: &Shared<E>,
+    data: &Path,
+    id: TopicPartition,
+) -> io::Result<()> {
     patiently(env, async || {
         let Some(file) = open_if_listed(env, data, id, Open::Write).await? else { return Ok(()) };
-        store(&file, id, 0).await
+        store(env, shared, &file, id, 0).await
     })
     .await
 }

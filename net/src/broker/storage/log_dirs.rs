@@ -30,7 +30,8 @@ use engine::store::Share;
 use engine::time::Instant;
 use engine::{Store, StoreOptions};
 
-use crate::broker::extents::Extents;
+use crate::broker::concurrency::overlapped;
+use crate::broker::extents::{self, Extents};
 use crate::broker::files::discarded;
 use crate::broker::inventory;
 use crate::broker::storage::losses::{Loss, Losses};
@@ -557,6 +558,22 @@ impl<E: Env> Stores<E> {
         true
     }
 
+    /// Makes the stored extents of so many topics durable in each directory, `at_once` at a time.
+    pub async fn sync_extents(&self, env: &E, topics_max: usize, at_once: usize) {
+        for (at, extents) in self.extents.iter().enumerate().filter(|(at, _)| !self.has_failed(*at))
+        {
+            let _turn = extents.background.take().await;
+            let sync = async |topic| {
+                let synced =
+                    extents::sync(env, self.shared(at), &self.dirs.all[at].path, topic).await;
+                if let Err(error) = self.checked(at, synced) {
+                    tracing::debug!(%topic, %error, "the extents of a topic were not synced");
+                }
+            };
+            overlapped(at_once, extents.take_unsynced(topics_max).into_iter().map(sync)).await;
+        }
+    }
+
     /// Waits for the extents that are being stored. One could create the file of a deleted topic again.
     pub async fn finish_extents(&self) {
         for (_, extents) in self.extents.iter().enumerate().filter(|(at, _)| !self.has_failed(*at))
@@ -576,11 +593,11 @@ impl<E: Env> Stores<E> {
         let path = |at: usize| &self.dirs.all[at].path;
         let add = async || {
             patiently(env, async || self.extents[own].clear(env, path(own), id).await).await?;
-            inventory::add(env, path(own), id).await
+            inventory::add(env, self.shared(own), path(own), id).await
         };
         if listed.contains(&own) || self.checked(own, add().await)?.is_some() {
             for &at in listed.iter().filter(|at| **at != own && !self.has_failed(**at)) {
-                self.checked(at, inventory::remove(env, path(at), id).await)?;
+                self.checked(at, inventory::remove(env, self.shared(at), path(at), id).await)?;
             }
         }
         Ok(())
@@ -589,7 +606,7 @@ impl<E: Env> Stores<E> {
     /// Strikes a partition off all inventories: its files are given up. After an error it may still be listed.
     pub async fn strike_off(&self, env: &E, id: TopicPartition) -> io::Result<()> {
         for (at, dir) in self.dirs.all.iter().enumerate().filter(|(at, _)| !self.has_failed(*at)) {
-            self.checked(at, inventory::remove(env, &dir.path, id).await)?;
+            self.checked(at, inventory::remove(env, self.shared(at), &dir.path, id).await)?;
         }
         Ok(())
     }

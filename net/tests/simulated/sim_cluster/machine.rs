@@ -315,6 +315,8 @@ impl Machine {
             Options::new(self.resolved(), ClusterId::new(numbers.cluster), self.shards());
         options.security = Arc::new(Security::load(&options.broker.security).expect("no files"));
         options.bounds.span_bytes_min = 1;
+        options.bounds.direct_read_bytes_min = 1;
+        options.bounds.direct_segment_bytes_min = 500;
         let bucket = SimBucket { broker: self.id, is_copy: self.copied.is_some() };
         numbers.tiers.inspect(|tiers| tiers.apply(&mut options, numbers.cluster, bucket));
         options.has_moved = self.copied == Some(true);

@@ -151,7 +151,7 @@ pub const STORAGE: &[Metric] = &[
     },
     Metric {
         name: "ringbolt_cache_missed_bytes_total",
-        help: "Bytes that they have read from segment files instead, through the page cache.",
+        help: "Bytes that they have read from segment files instead.",
         read: |node, out| out.one(node.metrics.stores(|it| &it.missed_bytes)),
         panels: &[Graph("Reads from segment files", "Bps", "sum by (instance) (rate(@{}[]))")],
         ..PLAIN

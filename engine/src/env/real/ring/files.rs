@@ -1,5 +1,6 @@
 //! The ring's operations on files.
 
+use std::fs::File;
 use std::io;
 use std::ops::{Deref, Range};
 use std::os::fd::AsRawFd;
@@ -13,12 +14,32 @@ use nix::sys::eventfd::EventFd;
 
 use super::{Op, Ring};
 use crate::env::descriptor::Descriptor;
+use crate::env::read_buffer::ReadBuffer;
 use crate::wait::Turn;
 
 /// A file, and the permit of its device under which an operation runs. Both are held until the completion.
 type Target = (Arc<Descriptor>, Option<Turn>);
 
+/// The memory of a direct read, its direct descriptor with the one that it was made from, and its permit.
+type DirectResources = (ReadBuffer, (File, Arc<Descriptor>), Option<Turn>);
+
 impl Ring {
+    /// Reads at most `len` bytes at `pos` into the start of the buffer. If it `may_sleep`, a worker submits it.
+    pub(in super::super) fn read_direct(
+        &self,
+        mut resources: DirectResources,
+        len: usize,
+        pos: u64,
+        may_sleep: bool,
+    ) -> Op<'_, DirectResources> {
+        let (buffer, (file, _), _) = &mut resources;
+        let room = &mut buffer[..len.min(i32::MAX as usize)];
+        let read = opcode::Read::new(Fd(file.as_raw_fd()), room.as_mut_ptr(), room.len() as u32);
+        let how = if may_sleep { Flags::ASYNC } else { Flags::empty() };
+        // SAFETY: the operation owns the buffer, whose pages do not move.
+        unsafe { self.start(read.offset(pos).build().flags(how), resources) }
+    }
+
     /// `pwritev2` of `parts`, without the first `skip` bytes of the first. If it `may_sleep`, a worker submits it.
     pub(in super::super) fn write<B: Deref<Target = [u8]> + 'static>(
         &self,

@@ -1,0 +1,73 @@
+//! Reads past the page cache while their device does not sync. They go through the shard's ring.
+
+use std::io;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::device::Device;
+use super::file::has_not_run;
+use super::{RealEnv, paced, syscalls};
+use crate::env::descriptor::Descriptor;
+use crate::env::read_buffer::ReadBuffer;
+use crate::env::{BLOCK_ALIGN, Env, Slice};
+use crate::wait::Turn;
+
+/// A read that has its descriptor and its memory.
+pub(super) struct DirectRead {
+    env: RealEnv,
+    device: Rc<Device>,
+    /// It keeps the close of the direct descriptor from being the last one, which may wait for the device.
+    file: Arc<Descriptor>,
+    direct: std::fs::File,
+    range: Range<u64>,
+    buffer: ReadBuffer,
+}
+
+impl DirectRead {
+    /// `None` if the file system has no direct I/O, or could make the shard wait for the descriptor. `buffer` has room for
+    /// the [blocks](paced::blocks) of the range.
+    pub fn new(
+        env: &RealEnv,
+        device: &Rc<Device>,
+        file: &Arc<Descriptor>,
+        range: Range<u64>,
+        buffer: ReadBuffer,
+    ) -> Option<DirectRead> {
+        let direct = device.is_local().then(|| paced::reopen_direct(file))??;
+        let (env, device, file) = (env.clone(), device.clone(), file.clone());
+        Some(DirectRead { env, device, file, direct, range, buffer })
+    }
+
+    /// The bytes of the range; fewer only at the end of the file.
+    pub async fn run(self, permit: Option<Turn>) -> io::Result<Slice> {
+        let DirectRead { env, device, file, direct, range, mut buffer } = self;
+        let (skip, len) = (range.start as usize % BLOCK_ALIGN, (range.end - range.start) as usize);
+        let (pos, blocks) = (range.start - skip as u64, paced::blocks(range.start, len));
+        let (begun, mut files, mut permit, mut done) = (env.now(), (direct, file), permit, 0);
+        if let Some(ring) = env.ring() {
+            // A submission waits for room in the device's queue, and the shard's other devices must not wait with it.
+            let may_sleep = env.0.volumes.borrow().len() > 1;
+            let read;
+            (read, (buffer, files, permit)) =
+                ring.read_direct((buffer, files, permit), blocks, pos, may_sleep).await;
+            done = match read {
+                Err(error) if has_not_run(&error) => 0,
+                read => read?,
+            };
+        }
+        // Only a blocking read tells the end of the file from a short result.
+        if done < skip + len {
+            let read = move || {
+                syscalls::read_blocks(&files.0, &mut buffer[..blocks], pos)
+                    .map(|done| (buffer, done, files))
+            };
+            (buffer, done, _) = device.threads.run(read).await?;
+        }
+        drop(permit);
+        if let Some(scheduler) = &*device.scheduler.borrow() {
+            scheduler.on_direct_read(done as u64, begun..env.now());
+        }
+        Ok(Slice::of_direct_read(buffer, skip.min(done)..done.min(skip + len)))
+    }
+}
