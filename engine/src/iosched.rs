@@ -116,15 +116,13 @@ impl IoScheduler {
     }
 
     /// Whether paced reads bypass the page cache.
-    pub(crate) fn reads_directly(&self) -> bool {
-        self.allows_direct.load(Relaxed) && self.lock().pacer.is_fast()
+    pub(crate) fn reads_directly(&self, now: Instant) -> bool {
+        self.allows_direct.load(Relaxed) && self.lock().pacer.may_be_fast(now)
     }
 
     /// Whether reads that need not give way to syncs may bypass the page cache.
     pub(crate) fn prefers_direct_reads(&self, now: Instant) -> bool {
-        self.allows_direct.load(Relaxed)
-            && !self.is_syncing(now)
-            && self.lock().pacer.may_be_fast(now)
+        !self.is_syncing(now) && self.reads_directly(now)
     }
 
     /// Counts the speed of such a read.

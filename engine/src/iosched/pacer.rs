@@ -30,7 +30,7 @@ const FAST_SPEED_MIN: u64 = 1_000;
 /// A device that is not known to be fast gets so many direct reads as probes, enough to turn the median …
 const PROBES: u32 = MEDIAN_SAMPLES as u32 / 2 + 1;
 /// … and as many again after this time.
-const PROBE_EVERY: Duration = Duration::from_secs(30);
+const PROBE_EVERY: Duration = Duration::from_secs(5);
 /// A piece waits at most so long for those before it, which may hang on a bad block, and as long for the syncs.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 /// A median is of so many samples. It has to follow a device whose latency changes.
@@ -155,7 +155,7 @@ impl Pacer {
     }
 
     /// Whether the device is so fast that the upkeep of the page cache would take more time than all else in a read.
-    pub fn is_fast(&self) -> bool {
+    fn is_fast(&self) -> bool {
         self.speed.get() >= FAST_SPEED_MIN
     }
 

@@ -402,7 +402,7 @@ impl env::File for RealFile {
         let pacer = self.pacer();
         let is_long = range.end - range.start >= LONG_PREFETCH_BYTES;
         match self.env.ring().filter(|_| pacer.is_none()) {
-            _ if is_long && pacer.as_ref().is_some_and(|it| it.scheduler.reads_directly()) => {}
+            _ if is_long && pacer.as_ref().is_some_and(|it| it.reads_directly()) => {}
             Some(ring) => ring.prefetch(file, range, counted),
             None => self.device.threads.spawn(move || {
                 match pacer {
@@ -475,7 +475,7 @@ impl env::File for RealFile {
     fn begin_direct_read(&self, range: Range<u64>, caching: Caching) -> Option<BegunRead> {
         let (pos, len, pacer) = (range.start, (range.end - range.start) as usize, self.pacer());
         let bypasses = match &pacer {
-            Some(pacer) => pacer.scheduler.reads_directly(),
+            Some(pacer) => pacer.reads_directly(),
             None => caching == Caching::Bypass,
         };
         if !bypasses || syscalls::is_cached(&self.file, &range) {

@@ -35,6 +35,11 @@ impl Pacer {
         since(self.origin)
     }
 
+    /// Whether its reads bypass the page cache.
+    pub fn reads_directly(&self) -> bool {
+        self.scheduler.reads_directly(self.now())
+    }
+
     /// Blocks until the next piece of a read may start, which still has `bytes` to go.
     pub fn wait_for_turn(&self, bytes: u64) -> ReadTurn<'_> {
         let mut turn = self.scheduler.queue_read(bytes, self.now());
@@ -51,10 +56,9 @@ pub(super) fn load(file: &File, pacer: &Pacer, mut range: Range<u64>) {
     while !range.is_empty() && !syscalls::is_cached(file, &range) {
         let turn = pacer.wait_for_turn(range.end - range.start);
         let piece = range.start..range.start + turn.bytes();
-        // The time of a cached piece says nothing of the device.
+        // Its time includes the upkeep of the page cache, so it does not count as the device's speed.
         if !syscalls::is_cached(file, &piece) {
             syscalls::load(file, piece.clone());
-            turn.finish(pacer.now());
         }
         range.start = piece.end;
     }
@@ -67,7 +71,7 @@ pub(super) fn read(
     is_miss: bool,
 ) -> io::Result<Slice> {
     if is_miss {
-        let direct = pacer.scheduler.reads_directly().then(|| reopen_direct(file)).flatten();
+        let direct = pacer.reads_directly().then(|| reopen_direct(file)).flatten();
         if let Some(direct) = direct {
             return read_direct(&direct, pacer, ReadBuffer::new(blocks(pos, len))?, pos, len);
         }

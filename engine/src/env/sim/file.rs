@@ -173,7 +173,7 @@ impl File for SimFile {
         };
         let read = async {
             let bytes = paced::read(&self.env, &scheduler, self.id, range.clone()).await?;
-            if scheduler.reads_directly() {
+            if scheduler.reads_directly(self.env.now()) {
                 return paced::as_direct(&bytes);
             }
             self.node.page_in(self.id, &range);
