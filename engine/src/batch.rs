@@ -42,7 +42,9 @@ pub use check::{
 };
 pub use compress::{Compression, ZSTD_WINDOW_LOG_MAX};
 pub(crate) use prune::empty_at;
-pub use prune::{Pruned, STORED_BYTES_MAX, Scratch, empty_of};
+pub use prune::{
+    Pruned, STORED_BYTES_MAX, Scratch, are_all_empty, empty_of, without_empty_markers,
+};
 pub use read::{Record, RecordAt, RecordHeaders, Records};
 pub use records::RecordFault;
 

@@ -244,6 +244,33 @@ pub fn empty_of(old: &Header) -> [u8; HEADER_BYTES] {
     out
 }
 
+/// Whether compaction or a repair has left nothing but headers of these whole batches.
+pub fn are_all_empty(batches: &[u8]) -> bool {
+    let is_empty = |header: &Header| header.size() == HEADER_BYTES;
+    batches.chunks(HEADER_BYTES).all(|bytes| Header::peek(bytes).is_ok_and(is_empty))
+}
+
+/// A copy of whole `batches` in which each control batch without a record is a plain empty one. `None` if they have no such batch.
+///
+/// Compaction leaves those where a segment, an epoch or a producer ends. Some clients that skip aborted records fail on them.
+pub fn without_empty_markers(batches: &[u8]) -> Option<Vec<u8>> {
+    let (mut copy, mut at) = (None, 0);
+    while let Some(mut header) = batches.get(at..).and_then(|rest| Header::peek(rest).ok()).copied()
+    {
+        let size = header.size();
+        if size == HEADER_BYTES && header.attributes().is_control() {
+            header.attributes.set(0);
+            header.producer_id.set(-1);
+            header.producer_epoch.set(-1);
+            header.base_sequence.set(-1);
+            let copy = copy.get_or_insert_with(|| batches.to_vec());
+            copy[at..at + size].copy_from_slice(&empty_of(&header));
+        }
+        at += size;
+    }
+    copy
+}
+
 /// A batch without records or producer that takes one offset.
 pub(crate) fn empty_at(offset: Offset, epoch: LeaderEpoch, at: Timestamp) -> [u8; HEADER_BYTES] {
     let mut header = Header::new_zeroed();

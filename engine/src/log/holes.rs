@@ -38,8 +38,12 @@ impl Holes {
 impl<E: Env> Log<E> {
     /// Whether compaction may have removed records after the log start, here or in the leader that it copied.
     pub fn may_have_holes(&self) -> bool {
-        let state = self.0.state.borrow();
-        state.holes.may_begin_at(state.start)
+        self.may_have_holes_from(self.start())
+    }
+
+    /// Whether that holds for the records from an offset on.
+    pub fn may_have_holes_from(&self, from: Offset) -> bool {
+        self.0.state.borrow().holes.may_begin_at(from)
     }
 
     /// Whether [`Log::admit_holes`] is in force.

@@ -349,6 +349,10 @@ async fn fetch_all<E: NetEnv>(
                 }
             }
             Ok(_) => unreachable!("a reply is of its request's kind"),
+            // As in Kafka: many clients do not retry the other code after this request.
+            Err(ErrorCode::CoordinatorNotAvailable) => {
+                places.into_iter().for_each(|at| answers[at] = Err(ErrorCode::NotCoordinator));
+            }
             Err(code) => places.into_iter().for_each(|at| answers[at] = Err(code)),
         }
     }

@@ -260,7 +260,7 @@ pub fn of_producer(error: &ProducerError) -> ErrorCode {
         ProducerError::OutOfOrder { .. } => ErrorCode::OutOfOrderSequenceNumber,
         ProducerError::InTransaction { .. } => ErrorCode::InvalidTxnState,
         ProducerError::OldCoordinator { .. } => ErrorCode::TransactionCoordinatorFenced,
-        ProducerError::TooManyOpen { .. } => ErrorCode::ConcurrentTransactions,
+        ProducerError::TooManyOpen { .. } => ErrorCode::NotEnoughReplicas,
     }
 }
 
@@ -306,7 +306,10 @@ pub fn of_quorum_change(error: &ChangeError) -> ErrorCode {
 /// retries (Kafka's `GroupCoordinatorService.handleOperationException`).
 pub(crate) fn of_hosted(error: &RequestError) -> ErrorCode {
     match error {
-        RequestError::Loading => ErrorCode::CoordinatorLoadInProgress,
+        RequestError::Loading
+        | RequestError::Refused(ProposeError::Producer(ProducerError::TooManyOpen { .. })) => {
+            ErrorCode::CoordinatorLoadInProgress
+        }
         RequestError::Busy
         | RequestError::Lost
         | RequestError::Refused(ProposeError::NoSpace | ProposeError::NotEnoughReplicas) => {

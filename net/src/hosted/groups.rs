@@ -200,7 +200,7 @@ pub(crate) async fn commit_here<E: NetEnv>(
     if let Some(partition) = guard.and_then(|_| shard.partitions().opened(id)) {
         let new = engine::batch::Producer { id: producer, epoch, base_sequence: None };
         if !crate::broker::producers::admit(shard.partitions(), &partition, by.tenant, new) {
-            return Err(ErrorCode::PolicyViolation);
+            return Err(ErrorCode::CoordinatorLoadInProgress);
         }
     }
     match deadline::in_time(shard, Some(deadline), runtime.request_for(writer, request)).await {

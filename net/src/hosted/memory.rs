@@ -62,7 +62,8 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
         shard.hit(Limit::CoordinatorState, tenant);
     }
     taken.map_err(|full| match full {
-        Full::ByCount if !is_stale => ErrorCode::PolicyViolation,
+        // Clients give up at this code, so members and open transactions never get it.
+        Full::ByCount if !is_stale && payer.is_some() => ErrorCode::PolicyViolation,
         _ => ErrorCode::CoordinatorLoadInProgress,
     })
 }

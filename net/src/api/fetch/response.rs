@@ -13,6 +13,7 @@ use crate::broker::errors;
 use crate::broker::fetch_session::{Plan, Reported, TopicKey};
 use crate::broker::read::{Fault, Found, SlotRead};
 use crate::broker::shard::Shard;
+use crate::config::admin::CONSOLE_CLIENT_ID;
 use crate::env::NetEnv;
 use crate::wire::fetch::{
     AbortedTransaction, EpochEndOffset, FetchResponse, ResponsePartition, ResponseTopic,
@@ -21,9 +22,8 @@ use crate::wire::{ErrorCode, Outgoing, Records, RequestHeader, encode_response};
 
 /// First version whose response names the current leader (KIP-951).
 const LEADERS_VERSION_MIN: i16 = 16;
-
-/// First version whose clients know OFFSET_NOT_AVAILABLE in a Fetch (KIP-392).
-const UNSETTLED_VERSION_MIN: i16 = 11;
+/// Clients that send an older version do not know KAFKA_STORAGE_ERROR, and give up at it.
+const STORAGE_ERROR_VERSION_MIN: i16 = 6;
 
 /// Encodes the response, and counts its batches as sent.
 pub(super) fn encode<E: NetEnv>(
@@ -42,22 +42,18 @@ pub(super) fn encode<E: NetEnv>(
     // Consecutive partitions of one topic: its number in the view, and where they end.
     let mut runs = SmallVec::<[(u32, usize); 2]>::new();
     let (mut reads, mut key) = (reads.iter_mut().peekable(), None);
-    let unsettled = match header.version {
-        UNSETTLED_VERSION_MIN.. => ErrorCode::OffsetNotAvailable,
-        _ => ErrorCode::NotLeaderOrFollower,
-    };
     for (at, slot) in view.listed() {
         let mut nothing = Found::default();
         let read = match reads.next_if(|read| read.slot == at) {
-            // The high watermark would tell the client that the partition ends here.
-            Some(read) if read.part.is_unsettled() => Err(unsettled),
             Some(read) => read.part.read.as_mut().map_err(|fault| code_of(fault)),
             None => slot.error().map_or(Ok(&mut nothing), Err),
         };
         let found = read.as_ref().ok();
         let has_news =
             found.is_none_or(|it| it.bytes > 0 || it.diverging.is_some() || it.preferred.is_some());
-        if let Some((found, id)) = found.filter(|it| it.bytes > 0).zip(view.id_of(slot)) {
+        let consumed =
+            found.filter(|it| it.bytes > 0 && header.client_id != Some(CONSOLE_CLIENT_ID));
+        if let Some((found, id)) = consumed.zip(view.id_of(slot)) {
             shard.partitions().traffic.borrow_mut().entry(id.topic).or_default().bytes_out +=
                 found.bytes as u64;
             engine::histogram::raise(&shard.metrics().fetched_bytes, found.bytes as u64);
@@ -79,6 +75,11 @@ pub(super) fn encode<E: NetEnv>(
         }
         if partition.error_code != ErrorCode::None && header.version >= LEADERS_VERSION_MIN {
             partition.current_leader = leaders.of(partition.error_code, view.id_of(slot));
+        }
+        if partition.error_code == ErrorCode::KafkaStorageError
+            && header.version < STORAGE_ERROR_VERSION_MIN
+        {
+            partition.error_code = ErrorCode::NotLeaderOrFollower;
         }
         partitions.push(partition);
         match runs.last_mut().filter(|(topic, _)| *topic == slot.topic) {

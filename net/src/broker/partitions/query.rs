@@ -290,11 +290,13 @@ pub async fn tell<E: NetEnv>(partitions: &Rc<Partitions<E>>, ask: Query) -> Quer
                 .map_err(Fault::from),
             Err(error) => Err(error.into()),
         }),
-        Query::Move { id, to } => QueryResult::Moving(
-            partition.map(|_| moves::begin(partitions, id, to)).inspect_err(|_| {
-                partitions.cx.stores.prefer(id, to);
-            }),
-        ),
+        Query::Move { id, to } => {
+            match &partition {
+                Ok(_) => Box::pin(moves::begin(partitions, id, to)).await,
+                Err(_) => partitions.cx.stores.prefer(id, to),
+            }
+            QueryResult::Moving(partition.map(drop))
+        }
         Query::Producers(_) => QueryResult::Producers(partition.map(|partition| {
             partition.log().with_producers(|producers| producers.active().collect())
         })),

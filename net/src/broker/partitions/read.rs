@@ -7,7 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::env::Piece;
+use engine::batch::{are_all_empty, without_empty_markers};
+use engine::env::{Piece, Slice};
 use engine::histogram::raise;
 use engine::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use engine::log::ReaderId;
@@ -125,8 +126,9 @@ pub struct Found {
     pub preferred: Option<BrokerId>,
     /// The batches are on their way from the bucket. There are none then, and no further read would find any.
     pub is_pending: bool,
-    /// There are none, but the leader does not know yet whether its log has further committed ones (KIP-207).
-    pub is_unsettled: bool,
+    /// There are none, but the leader does not know yet whether its log has further committed ones (KIP-207). This is the
+    /// end of that log. The client gets it for the high watermark, which would tell it that the partition ends here.
+    pub unsettled_end: Option<Offset>,
 }
 
 /// Why nothing was read.
@@ -226,12 +228,16 @@ pub(crate) async fn read_cached<E: NetEnv>(
             }
             let (bytes_max, has_more) = (left.min(spec.bytes_max), part.has_more(spec));
             if let Some(found) = part.read.as_mut().ok().filter(|_| has_more && bytes_max > 0) {
+                let hides_markers = hides_empty_markers(&partition, spec);
+                let mut is_empty = true;
                 let next = partition.read_cached(spec.from, bytes_max, spec.isolation, |slice| {
+                    is_empty = is_empty && are_all_empty(&slice);
                     found.bytes += slice.len();
-                    found.pieces.push(Piece::Memory(slice));
+                    found.pieces.push(piece_of(slice, hides_markers));
                 });
                 found.next = next.filter(|_| found.bytes > 0);
-                if next.is_none() && partition.log().is_cached(spec.from) {
+                let goes_on = found.next.is_some() && is_empty;
+                if goes_on || (next.is_none() && partition.log().is_cached(spec.from)) {
                     let read =
                         Box::pin(read_batches(partitions, &partition, spec, bytes_max, None)).await;
                     part.set(&partition, read);
@@ -365,7 +371,8 @@ async fn read_batches<E: NetEnv>(
     {
         return read;
     }
-    if let Some(span) = partition.span(from, bytes_max, spec.isolation).await {
+    let hides_markers = hides_empty_markers(partition, spec);
+    if !hides_markers && let Some(span) = partition.span(from, bytes_max, spec.isolation).await {
         let tail = partition.tail(span.next, bytes_max - span.piece.size(), spec.isolation);
         let mut found = Found::default();
         for Span { piece, next } in std::iter::once(span).chain(tail) {
@@ -375,8 +382,15 @@ async fn read_batches<E: NetEnv>(
         }
         return Ok(found);
     }
-    let chunk = match partition.read(from, bytes_max, oversized_for.is_some(), spec.isolation).await
+    let at_least_one = oversized_for.is_some();
+    let mut read = partition.read(from, bytes_max, at_least_one, spec.isolation).await;
+    while let Ok(chunk) = &read
+        && is_skipped(&chunk.slices, chunk.next, partition.bound(spec.isolation))
     {
+        partitions.cx.env().turn().await;
+        read = partition.read(chunk.next, bytes_max, at_least_one, spec.isolation).await;
+    }
+    let chunk = match read {
         // It has just been evicted, and the next read goes to the bucket.
         Err(ReadError::OutOfRange { start, .. })
             if (partition.log_start()..start).contains(&spec.from) =>
@@ -395,9 +409,24 @@ async fn read_batches<E: NetEnv>(
         Isolation::Committed => partition.aborted(&chunk).await?,
     };
     let Some(aborted) = aborted else { return Ok(Found::default()) };
-    let pieces = chunk.slices.into_iter().map(Piece::Memory).collect();
+    let pieces = chunk.slices.into_iter().map(|it| piece_of(it, hides_markers)).collect();
     let next = (chunk.bytes > 0).then_some(chunk.next);
     Ok(Found { next, pieces, bytes: chunk.bytes, aborted, held, ..Found::default() })
+}
+
+/// Whether these batches have no record, and others follow them at `next`. KafkaJS would ask for them again for ever.
+fn is_skipped(batches: &[Slice], next: Offset, bound: Offset) -> bool {
+    !batches.is_empty() && batches.iter().all(|it| are_all_empty(it)) && next < bound
+}
+
+/// Whether the client looks into markers, and compaction may have emptied some of those that it reads.
+fn hides_empty_markers<E: NetEnv>(partition: &Partition<E>, spec: &ReadSpec) -> bool {
+    spec.isolation == Isolation::Committed && partition.log().may_have_holes_from(spec.from)
+}
+
+fn piece_of(batches: Slice, hides_markers: bool) -> Piece {
+    let changed = hides_markers.then(|| without_empty_markers(&batches)).flatten();
+    Piece::Memory(changed.map_or(batches, Slice::from))
 }
 
 /// No Fetch has reserved memory for a batch that exceeds its limit. `None`: there is none, and its client has to ask again.
@@ -430,8 +459,18 @@ fn read_remote<E: NetEnv>(
         bound: partition.bound(spec.isolation),
         at_least_one: oversized_for.is_some(),
     };
+    let local_start = partition.log().start();
+    let mut reading = partitions.archive().read(spec.id, spec.from, local_start, limit);
+    while let Reading::Batches(block) = &reading
+        && is_skipped(&block.slices, block.end, limit.bound)
+    {
+        if block.end >= local_start {
+            return (None, None);
+        }
+        reading = partitions.archive().read(spec.id, block.end, local_start, limit);
+    }
     let read =
-        match partitions.archive().read(spec.id, spec.from, partition.log().start(), limit) {
+        match reading {
             Reading::Batches(block) => {
                 let bytes = block.bytes();
                 let found = hold(partitions, oversized_for.filter(|_| bytes > bytes_max), bytes)
@@ -442,7 +481,11 @@ fn read_remote<E: NetEnv>(
                         } else {
                             Vec::new()
                         },
-                        pieces: block.slices.into_iter().map(Piece::Memory).collect(),
+                        pieces: block
+                            .slices
+                            .into_iter()
+                            .map(|it| piece_of(it, spec.isolation == Isolation::Committed))
+                            .collect(),
                         bytes,
                         held,
                         ..Found::default()
@@ -484,7 +527,7 @@ impl ReadPart {
         if spec.from >= part.end(spec.isolation)
             && let Ok(found @ Found { diverging: None, preferred: None, .. }) = &mut part.read
         {
-            found.is_unsettled = !partition.is_settled();
+            found.unsettled_end = (!partition.is_settled()).then(|| partition.log().end());
         }
         part
     }
@@ -510,9 +553,9 @@ impl ReadPart {
         }
     }
 
-    /// See [`Found::is_unsettled`].
-    pub(crate) fn is_unsettled(&self) -> bool {
-        self.read.as_ref().is_ok_and(|found| found.is_unsettled)
+    /// See [`Found::unsettled_end`].
+    pub(crate) fn unsettled_end(&self) -> Option<Offset> {
+        self.read.as_ref().ok()?.unsettled_end
     }
 
     /// The length of its batches.
