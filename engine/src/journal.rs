@@ -178,6 +178,11 @@ impl<E: Env> Journal<E> {
         Ok(())
     }
 
+    /// Whether it is to use direct I/O, and no file has refused that. One does if its sectors exceed [`BLOCK_ALIGN`].
+    pub(crate) fn is_direct(&self) -> bool {
+        self.wal(Kind::Synced).is_direct.get()
+    }
+
     /// Whether both are one journal.
     pub fn is_same(&self, other: &Journal<E>) -> bool {
         Rc::ptr_eq(&self.0, &other.0)

@@ -268,7 +268,7 @@ impl<E: Env> Store<E> {
             started => started?,
         }
         let cache = Cache::new(env, options.cache_bytes, &backlog, usage);
-        let is_direct = options.io_mode == IoMode::Direct && env.prefers_direct_io(dir);
+        let is_direct = journal.is_direct() && env.prefers_direct_io(dir);
         let writeback = Writeback::new(env, cache, is_direct);
         if is_direct {
             scheduler.allow_direct_reads();

@@ -216,9 +216,7 @@ async fn create_file<E: Env>(wal: &Wal<E>) -> io::Result<()> {
         wal.env.remove(&path).await?;
         return Err(error);
     }
-    if wal.is_direct {
-        file.bypass_cache();
-    }
+    wal.is_direct.update(|is_direct| is_direct && file.bypass_cache());
     wal.disk.look_again();
     wal.usage.journal.add(wal.limits.part_bytes);
     let (begun, logs, mut parts) = (wal.env.now(), Vec::new(), wal.parts.borrow_mut());

@@ -40,8 +40,8 @@ const SPARE_FRAMES_MAX: usize = 2;
 pub(super) struct Wal<E: Env> {
     pub env: E,
     pub kind: Kind,
-    /// Its parts bypass the page cache.
-    pub is_direct: bool,
+    /// Its parts bypass the page cache. It ends when the file system refuses that.
+    pub is_direct: Cell<bool>,
     pub disk: Disk,
     pub meter: Rc<Meter<E>>,
     pub header: Rc<HeaderFile<E>>,
@@ -102,7 +102,7 @@ impl<E: Env> Wal<E> {
         Rc::new(Wal {
             env: header.env.clone(),
             kind,
-            is_direct: kind == Kind::Synced && sizes.is_direct,
+            is_direct: Cell::new(kind == Kind::Synced && sizes.is_direct),
             disk: device.disk.clone(),
             meter: device.meter.clone(),
             header: header.clone(),

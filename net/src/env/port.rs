@@ -150,7 +150,7 @@ impl Listener for PortListener {
                 Err(error) => tracing::debug!(%peer, %error, "connection gone before it began"),
             }
         }
-        Err(io::Error::other(format!("{} is closed", self.local)))
+        Err(io::Error::new(io::ErrorKind::BrokenPipe, format!("{} is closed", self.local)))
     }
 }
 

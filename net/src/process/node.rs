@@ -490,7 +490,10 @@ impl<E: NetEnv> Shard<E> {
                     self.metrics().add_store(store);
                     let writes = store.shared().journal().map(|journal| journal.writes());
                     writes.into_iter().for_each(|it| stores.dirs.all[at].add_journal(it));
-                    stores.dirs.all[at].is_direct.store(store.is_direct(), Ordering::Release);
+                    // A parked shard has no file yet on which it could have tried that.
+                    if self.index == 0 {
+                        stores.dirs.all[at].is_direct.store(store.is_direct(), Ordering::Release);
+                    }
                 }
                 Err(error)
                     if stores.dirs.is_vital(at) || Trouble::of(&error) != Trouble::Device =>

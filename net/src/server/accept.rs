@@ -84,6 +84,10 @@ impl<E: NetEnv> Acceptor<E> {
                         self.on_client((stream, delay));
                     }
                 }
+                // Shard 0 has stopped first, or has logged the loss of the port.
+                Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {
+                    future::pending().await
+                }
                 Err(error) => {
                     tracing::warn!(%error, "a connection was not accepted");
                     self.sleep(PAUSE).await;

@@ -3,13 +3,15 @@
 //! Each shard copies one log at a time, while the log stays in use ([`engine::log::moving`]). The
 //! log is closed only for the last megabytes, and its requests wait meanwhile. A leader then begins
 //! a new leader epoch, so that all users of the partition start over with it.
+//!
+//! A file in the partition's directory names the destination, so a restart begins the copy again.
 
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::controller::{Reply, Request};
-use engine::env::{Queue, Trouble};
+use engine::env::{File, Open, Queue, Trouble};
 use engine::ids::{BrokerEpoch, TopicPartition};
 use engine::log::moving::{has_mark, remove_mark, unfinished};
 
@@ -29,6 +31,10 @@ const LEADERSHIP_PAUSE: Duration = Duration::from_millis(500);
 /// How often a throttled move looks whether its rate has changed.
 const THROTTLE_STEP: Duration = Duration::from_millis(200);
 
+/// The file with the path of the log directory to which a partition is moving. The copy does not take it along.
+const DESTINATION_FILE: &str = "destination";
+const PATH_BYTES_MAX: usize = 4096;
+
 /// Why a partition stays where it is.
 #[derive(Debug, thiserror::Error)]
 enum Stays {
@@ -43,7 +49,65 @@ enum Stays {
 }
 
 /// Moves a partition of this shard to a directory in the background. Replaces any earlier move.
-pub(crate) fn begin<E: NetEnv>(partitions: &Rc<Partitions<E>>, id: TopicPartition, to: usize) {
+pub(crate) async fn begin<E: NetEnv>(
+    partitions: &Rc<Partitions<E>>,
+    id: TopicPartition,
+    to: usize,
+) {
+    enqueue(partitions, id, to);
+    note_destination(partitions, id).await;
+}
+
+/// Goes on with the move that an earlier process has noted for a partition that has just been opened.
+pub(super) async fn resume<E: NetEnv>(partitions: &Rc<Partitions<E>>, id: TopicPartition) {
+    let (env, stores) = (partitions.cx.env(), &partitions.cx.stores);
+    if stores.dirs.all.len() == 1 || stores.place(id).is_none() || partitions.moves.of(id).is_some()
+    {
+        return;
+    }
+    let path = stores.of(id).0.join(DESTINATION_FILE);
+    let read = async { env.open_file(&path, Open::Read).await?.read_at(0, PATH_BYTES_MAX).await };
+    let Ok(noted) = read.await else { return };
+    let to =
+        stores.dirs.all.iter().position(|dir| *dir.path.as_os_str().as_encoded_bytes() == *noted);
+    match to.filter(|to| !stores.has_failed(*to) && partitions.moves.of(id).is_none()) {
+        Some(to) if stores.place(id) != Some(to) => enqueue(partitions, id, to),
+        _ => note_destination(partitions, id).await,
+    }
+}
+
+/// Makes the partition's [`DESTINATION_FILE`] say where it is moving, if it is.
+async fn note_destination<E: NetEnv>(partitions: &Partitions<E>, id: TopicPartition) {
+    let _turn = partitions.moves.noting.take().await;
+    write_destination(partitions, id, partitions.moves.of(id).map(|it| it.to)).await;
+}
+
+async fn write_destination<E: NetEnv>(
+    partitions: &Partitions<E>,
+    id: TopicPartition,
+    to: Option<usize>,
+) {
+    let (env, stores) = (partitions.cx.env(), &partitions.cx.stores);
+    let Some(here) = stores.place(id).filter(|_| stores.dirs.all.len() > 1) else { return };
+    let dir = stores.of(id).0;
+    let note = async {
+        let path = dir.join(DESTINATION_FILE);
+        env.remove_if_there(&path).await?;
+        if let Some(to) = to.filter(|to| *to != here) {
+            let bytes = stores.dirs.all[to].path.as_os_str().as_encoded_bytes().to_vec();
+            env.open_file(&path, Open::Create).await?.write_synced(bytes, 0).await?;
+        }
+        env.sync_dir(&dir).await
+    };
+    // A full disk is a reason to move, so the move goes on.
+    if let Err(error) = note.await
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(%id, %error, "a restart would not know whether the partition is moving");
+    }
+}
+
+fn enqueue<E: NetEnv>(partitions: &Rc<Partitions<E>>, id: TopicPartition, to: usize) {
     let moves = &partitions.moves;
     if moves.of(id).is_some_and(|under_way| under_way.to == to) {
         return;
@@ -61,13 +125,14 @@ pub(crate) fn begin<E: NetEnv>(partitions: &Rc<Partitions<E>>, id: TopicPartitio
 async fn work<E: NetEnv>(partitions: Rc<Partitions<E>>) {
     let (moves, dirs) = (&partitions.moves, &partitions.cx.stores.dirs.all);
     let first = || moves.all.borrow().first_key_value().map(|(id, one)| (*id, one.clone()));
-    while let Some((id, begun)) = first() {
+    let is_stopping = || partitions.cx.phase.stopping.value() > 0;
+    while let Some((id, begun)) = first().filter(|_| !is_stopping()) {
         let path = dirs[begun.to].path.display();
         let was_there = partitions.cx.stores.place(id) == Some(begun.to);
         match carry_out(&partitions, id, &begun).await {
             Ok(()) if was_there => {}
             Ok(()) => tracing::info!(%id, %path, "a partition has moved to another log directory"),
-            Err(_) if begun.progress.is_cancelled.get() => {}
+            Err(_) if begun.progress.is_cancelled.get() || is_stopping() => {}
             Err(error) => {
                 tracing::warn!(%id, %path, %error, "a partition did not move, and stays where it is");
             }
@@ -78,9 +143,18 @@ async fn work<E: NetEnv>(partitions: Rc<Partitions<E>>) {
         if let Err(error) = partitions.cx.env().remove_tree(&copy).await {
             tracing::warn!(copy = %copy.display(), %error, "cannot remove a partial copy of a log");
         }
-        let mut all = moves.all.borrow_mut();
-        if all.get(&id).is_some_and(|one| Rc::ptr_eq(&one.progress, &begun.progress)) {
-            all.remove(&id);
+        if is_stopping() {
+            break;
+        }
+        // The move stays in the table until its note is gone, or an opening would resume it.
+        let _turn = moves.noting.take().await;
+        let is_current =
+            || moves.of(id).is_some_and(|it| Rc::ptr_eq(&it.progress, &begun.progress));
+        if is_current() {
+            write_destination(&partitions, id, None).await;
+        }
+        if is_current() {
+            moves.all.borrow_mut().remove(&id);
         }
     }
     moves.is_at_work.set(false);

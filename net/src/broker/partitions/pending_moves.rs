@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use engine::ids::TopicPartition;
 use engine::log::moving::Progress;
+use engine::wait::Turns;
 
 /// The moves of one shard.
 #[derive(Default)]
@@ -14,6 +15,8 @@ pub struct Moves {
     pub(super) all: RefCell<BTreeMap<TopicPartition, Move>>,
     /// A task carries them out.
     pub(super) is_at_work: Cell<bool>,
+    /// Held while a move is noted on its disk, so that the last note is the true one.
+    pub(super) noting: Turns,
 }
 
 /// A partition that goes to another directory.
