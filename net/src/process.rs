@@ -46,6 +46,8 @@ pub mod stop;
 pub mod watchdog;
 mod watched;
 
+pub use key_stores::has_dynamic_stores;
+
 pub use ports::{addresses, resolve};
 
 /// Most requests for a survey that wait for one shard. Further ones get no answer, so this is more
@@ -181,6 +183,7 @@ fn serve(
             Security::of_node(&config.security, for_brokers, for_controllers).map_err(|_| why)
         });
     let security = Arc::new(security?);
+    security.guard_hosts(&crate::config::listeners::advertised_hosts(config));
     security.watch()?;
     hangup.map(|it| it.handle(security.clone(), config.security.audit_file.clone())).transpose()?;
     if let Some(path) = &config.security.audit_file {

@@ -11,6 +11,7 @@ use serde::Serialize;
 pub mod bucket;
 mod disks;
 mod flush;
+pub mod key_stores;
 mod machine;
 mod probes;
 mod processors;

@@ -94,6 +94,19 @@ impl Security {
         })
     }
 
+    /// Tells the advertised host of each listener. From now on, a certificate that names it is replaced only by another that does.
+    pub fn guard_hosts(&self, hosts: &BTreeMap<String, String>) {
+        self.acceptors.values().flat_map(|it| &it.tls).for_each(|it| it.guard(hosts));
+        self.to_brokers.tls.iter().chain(&self.to_controllers.tls).for_each(|it| it.guard(hosts));
+    }
+
+    /// By listener, why its changed files are not in use.
+    pub fn refused_renewals(&self) -> BTreeMap<String, String> {
+        let servers = self.acceptors.values().flat_map(|it| &it.tls).filter_map(Watched::refusal);
+        let clients = self.to_brokers.tls.iter().chain(&self.to_controllers.tls);
+        clients.filter_map(Watched::refusal).chain(servers).collect()
+    }
+
     /// Has `observer` called with each change of the dynamic settings. Only the first one counts.
     pub fn on_stores(&self, observer: impl Fn(Properties) + Send + Sync + 'static) {
         _ = self.on_stores.set(Observer(Box::new(observer)));
@@ -358,6 +371,10 @@ struct Watched<T> {
     current: Mutex<(Arc<T>, Option<i64>)>,
     /// Held while files are read, so that an older configuration cannot overtake a newer one.
     source: Mutex<Source>,
+    /// The advertised host, and whether the certificate in use names it.
+    host: Mutex<Option<(String, bool)>>,
+    /// Why the files' present content is not in use.
+    refusal: Mutex<Option<String>>,
 }
 
 #[derive(Debug)]
@@ -384,7 +401,45 @@ impl<T> Watched<T> {
         let current =
             Mutex::new((build(&settings)?.into(), listener.and_then(|_| expiry(&settings))));
         let (listener, source) = (listener.map(String::from), Source { settings, seen }.into());
-        Ok(Watched { listener, configured: configured.clone(), build, current, source })
+        let (host, refusal) = Default::default();
+        Ok(Watched {
+            listener,
+            configured: configured.clone(),
+            build,
+            current,
+            source,
+            host,
+            refusal,
+        })
+    }
+
+    fn guard(&self, hosts: &BTreeMap<String, String>) {
+        let Some(host) = self.listener.as_ref().and_then(|name| hosts.get(name)) else { return };
+        let is_named = lock(&self.source).settings.names_host(host) == Some(true);
+        *lock(&self.host) = Some((host.clone(), is_named));
+    }
+
+    fn refusal(&self) -> Option<(String, String)> {
+        self.listener.clone().zip(lock(&self.refusal).clone())
+    }
+
+    /// Loads the configuration that is to replace the one in use. Clients would refuse another host's certificate.
+    fn renewal(&self, settings: &TlsSettings) -> Result<Switch<'_>, String> {
+        let config = ((self.build)(settings)?.into(), expiry(settings));
+        let mut guarded = lock(&self.host).clone();
+        if let Some((host, is_named)) = &mut guarded {
+            let stays_named = settings.names_host(host) == Some(true);
+            if *is_named && !stays_named {
+                return Err(format!(
+                    "the new certificate does not name the advertised host {host}"
+                ));
+            }
+            *is_named = stays_named;
+        }
+        Ok(Box::new(move || {
+            (*lock(&self.current), *lock(&self.host), *lock(&self.refusal)) =
+                (config, guarded, None);
+        }))
     }
 
     fn current(&self) -> Arc<T> {
@@ -402,10 +457,11 @@ impl<T> Watched<T> {
             return Ok(None);
         }
         let seen = digests(&settings);
-        let config = ((self.build)(&settings)?.into(), expiry(&settings));
+        let switch = self.renewal(&settings)?;
         Ok(Some(Box::new(move || {
             let mut source = lock(&self.source);
-            (*source, *lock(&self.current)) = (Source { settings, seen }, config);
+            *source = Source { settings, seen };
+            switch();
         })))
     }
 
@@ -415,13 +471,16 @@ impl<T> Watched<T> {
         if std::mem::replace(&mut source.seen, now.clone()) == now {
             return;
         }
-        match (self.build)(&source.settings) {
-            Ok(config) => {
-                *lock(&self.current) = (config.into(), expiry(&source.settings));
+        match self.renewal(&source.settings) {
+            Ok(switch) => {
+                switch();
                 let files: Vec<_> = source.settings.files().collect();
                 tracing::info!(?files, "new connections use the changed certificates");
             }
-            Err(why) => tracing::warn!("the old certificates stay in use: {why}"),
+            Err(why) => {
+                tracing::warn!("the old certificates stay in use: {why}");
+                *lock(&self.refusal) = Some(why);
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use ureq::http::{Response, Uri};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
     Buffers, ConnectProxyConnector, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout,
-    TcpConnector, Transport, TransportAdapter,
+    Transport, TransportAdapter,
 };
 use ureq::{Agent, Body, Proxy, ProxyProtocol};
 
@@ -22,6 +22,10 @@ use crate::keystore::{Bytes, FILE_BYTES_MAX, read_file};
 use crate::sasl::quoted;
 use crate::settings::{Properties, Scope, Wrong};
 use crate::tls::{self, TlsSettings};
+
+mod socket;
+
+use socket::SocketConnector;
 
 /// Longest time for a request with all its redirects.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
@@ -130,6 +134,24 @@ pub fn lasting_agent(
     trust_store: Option<&str>,
     request_time_max: Duration,
 ) -> Result<Agent, String> {
+    limited_agent(host, trust_store, request_time_max, None)
+}
+
+/// The same for long transfers. A request ends when it has made no progress for `idle_max`, and at the latest after an hour.
+pub fn transfer_agent(
+    host: &str,
+    trust_store: Option<&str>,
+    idle_max: Duration,
+) -> Result<Agent, String> {
+    limited_agent(host, trust_store, idle_max.max(Duration::from_secs(3_600)), Some(idle_max))
+}
+
+fn limited_agent(
+    host: &str,
+    trust_store: Option<&str>,
+    request_time_max: Duration,
+    idle_max: Option<Duration>,
+) -> Result<Agent, String> {
     const IDLE_CONNECTIONS_MAX: usize = 64;
     const BUFFER_BYTES: usize = 128 << 10;
     let options = trust_store.map(|path| ("ssl.truststore.location".to_owned(), path.into()));
@@ -143,6 +165,10 @@ pub fn lasting_agent(
         .max_redirects(0)
         .http_status_as_error(false)
         .timeout_global(Some(request_time_max))
+        .timeout_resolve(idle_max)
+        .timeout_connect(idle_max)
+        .timeout_per_read(idle_max)
+        .timeout_per_write(idle_max)
         .max_idle_connections(IDLE_CONNECTIONS_MAX)
         .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX)
         .input_buffer_size(BUFFER_BYTES)
@@ -157,7 +183,7 @@ fn is_own(host: &str) -> bool {
 }
 
 fn with_tls(config: Config, tls: TlsSettings) -> Agent {
-    let connector = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
+    let connector = ().chain(ConnectProxyConnector::default()).chain(SocketConnector);
     Agent::with_parts(config, connector.chain(TlsConnector(tls)), DefaultResolver::default())
 }
 

@@ -44,7 +44,7 @@ pub mod token;
 mod verifier;
 
 pub use endpoints::{Acceptor, Connector, Security, StepPermit};
-pub use http::lasting_agent;
+pub use http::{lasting_agent, transfer_agent};
 pub use settings::Settings;
 
 /// Kafka's `SecurityProtocol`. `as i16` is its code.

@@ -204,6 +204,12 @@ impl TlsSettings {
         chain.map(|der| Ok(Certificate::parse(&der)?)).collect()
     }
 
+    /// Whether the own certificate names a host. `None` if there is none, or it cannot be read.
+    pub fn names_host(&self, host: &str) -> Option<bool> {
+        let identity = self.identity().ok()??;
+        Some(crate::verifier::names_host(identity.cert.first()?, host))
+    }
+
     /// Reads the certificates of the trust store, if one is named.
     pub fn authorities(&self) -> Result<Vec<Certificate>, String> {
         let all = if self.trust.is_some() { self.trusted()? } else { Vec::new() };

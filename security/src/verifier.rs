@@ -201,6 +201,14 @@ fn check_host(peer: &Presented<'_>, host: &ServerName<'_>) -> Result<(), Error> 
     }
 }
 
+/// Whether a client that connects to `host` would take this certificate for that host's.
+pub(crate) fn names_host(der: &CertificateDer<'_>, host: &str) -> bool {
+    let (Ok(own), Ok(host)) = (parse(der), ServerName::try_from(host)) else { return false };
+    let is_named_by_cn = matches!(host, ServerName::DnsName(_)) && !own.has_dns_name;
+    let peer = Presented { own, der, chain: &[], purpose: Purpose::Server, is_named_by_cn };
+    check_host(&peer, &host).is_ok()
+}
+
 impl ServerCertVerifier for Servers {
     fn verify_server_cert(
         &self,

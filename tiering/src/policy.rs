@@ -32,6 +32,8 @@ pub struct Policy {
     pub(crate) local: Retention,
     /// Segments wait for their upload until this takes them; `None`: they do not wait (KIP-1241).
     pub(crate) lag: Option<Retention>,
+    /// The total retention as the settings state it, also where a mirror does not apply it.
+    pub(crate) stated: Retention,
     pub(crate) uploads: bool,
     pub(crate) segment_ms: u64,
 }
@@ -60,6 +62,7 @@ impl Policy {
         };
         Policy {
             total,
+            stated: total,
             local,
             lag: Some(lag).filter(|lag| lag.ms != Some(0) && lag.bytes != Some(0)),
             uploads: text("remote.log.copy.disable") == "false",

@@ -54,7 +54,7 @@ impl Seal {
         {
             *policy = "delete".into();
         }
-        let (total, local) = (policy.total, policy.local);
+        let (total, local) = (policy.stated, policy.local);
         // The defaults of another cluster would delete the records, or refuse the local limits.
         for (unit, total, local) in
             [("ms", total.ms, local.ms), ("bytes", total.bytes, local.bytes)]

@@ -36,8 +36,10 @@ pub(crate) fn own(
     security: &Security,
     metadata: Option<&LogDir>,
 ) -> DescribeHealthResponse<'static> {
+    let mut refusals = security.refused_renewals();
     let certificates =
         security.expiries().into_iter().map(|(listener, seconds)| CertificateOfListener {
+            refusal: refusals.remove(&listener).unwrap_or_default().into(),
             listener: listener.into(),
             expires_ms: seconds.saturating_mul(1_000),
         });
@@ -107,6 +109,7 @@ async fn ask<E: NetEnv>(
     });
     let certificates = certificates.iter().map(|it| CertificateOfListener {
         listener: owned(it.listener),
+        refusal: owned(it.refusal),
         expires_ms: it.expires_ms,
     });
     let certificates = certificates.collect();

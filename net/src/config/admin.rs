@@ -10,6 +10,8 @@ use super::{BrokerConfig, Shown};
 
 /// The name of an admin listener with TLS among the listeners, as in `listener.name.https.ssl.*`.
 pub const HTTPS_LISTENER: &str = "HTTPS";
+/// The client id of the console. What it reads does not count as consumed.
+pub const CONSOLE_CLIENT_ID: &str = "ringbolt-console";
 
 /// `admin.*` and `metrics.*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

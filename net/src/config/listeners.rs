@@ -34,6 +34,19 @@ pub fn is_wildcard(host: &str) -> bool {
     matches!(host, "" | "0.0.0.0" | "::" | "0:0:0:0:0:0:0:0")
 }
 
+/// By listener, the host under which clients and other nodes reach this node.
+pub fn advertised_hosts(
+    config: &super::BrokerConfig,
+) -> std::collections::BTreeMap<String, String> {
+    let of_voter = config.cluster.as_ref().and_then(|cluster| {
+        let (_, address) = cluster.voters.iter().find(|(id, _)| *id == config.node_id)?;
+        let (host, _) = address.rsplit_once(':')?;
+        Some((cluster.control.as_ref()?.name.clone(), host.trim_matches(['[', ']']).to_owned()))
+    });
+    let advertised = config.advertised.iter().map(|it| (it.listener.clone(), it.host.clone()));
+    advertised.chain(of_voter).filter(|(_, host)| !is_wildcard(host)).collect()
+}
+
 /// One item of a listener list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Address {

@@ -55,7 +55,9 @@ fn read_keys(path: &Path) -> Result<AccessKeys, String> {
         properties::parse(&text).map_err(|it| wrong(format!("line {} is malformed", it.line)))?;
     let all = Vec::from_iter(entries.into_iter().map(|it| (it.key, Secret::from(it.value))));
     let [id, secret, session_token] = [KEY_ID, SECRET, SESSION_TOKEN].map(|row| {
-        let given = all.iter().rfind(|(name, _)| name == row.name);
+        // Aiven's plug-in also takes the names without their prefix.
+        let short = row.name.strip_prefix("rsm.config.storage.");
+        let given = all.iter().rfind(|(name, _)| name == row.name || Some(name.as_str()) == short);
         Secret::from(given.map_or("", |(_, value)| value.expose_text().trim()))
     });
     match [(KEY_ID, &id), (SECRET, &secret)].iter().find(|it| it.1.expose_text().is_empty()) {
@@ -228,7 +230,7 @@ pub(super) const TIMEOUT: Setting = positive(
     INT_MAX,
     "30000",
     "milliseconds",
-    "The longest time for one request to the bucket.",
+    "The longest time in which a request to the bucket makes no progress.",
 );
 
 pub(super) const KEY_ID: Setting =

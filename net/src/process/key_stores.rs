@@ -12,11 +12,16 @@ use security::Settings;
 use security::settings::Properties;
 
 use crate::broker::key_stores::allowed;
-use crate::config::Shown;
 use crate::config::properties::{self, escape};
+use crate::config::{BrokerConfig, Shown};
 use crate::process::checks::newest;
 
 const FILE: &str = "stores.properties";
+
+/// Whether a node has run with dynamic settings for its stores.
+pub fn has_dynamic_stores(config: &BrokerConfig) -> bool {
+    config.log_dirs().iter().any(|dir| dir.join(FILE).metadata().is_ok_and(|it| it.len() > 0))
+}
 
 /// Replaces the copy in these directories.
 pub(super) fn keep(dirs: &[PathBuf], stores: &Properties) {

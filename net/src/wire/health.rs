@@ -155,6 +155,8 @@ message! {
         listener: Cow<'a, str>,
         /// The first expiry in the chain, in milliseconds since 1970.
         expires_ms: i64,
+        /// Why the node does not use the changed files of this listener; empty if it does.
+        refusal: Cow<'a, str> [0.., tag 0],
     }
 
     /// Records that a partition has lost, or may have lost.

@@ -76,6 +76,8 @@ pub struct Certificate {
     pub listener: String,
     /// Milliseconds until the first expiry in the chain, by the caller's clock; negative afterwards.
     pub expires_in_ms: i64,
+    /// Why the node does not use the changed files of this listener.
+    pub refusal: Option<String>,
 }
 
 /// The troubles of a dedicated controller. One before 0.3 tells only its release.
@@ -182,6 +184,7 @@ impl Healing {
         let ahead = |wall_ms: i64| (wall_ms != -1).then(|| wall_ms.saturating_sub(now_ms));
         let certificate = |it: CertificateOfListener<'_>| Certificate {
             listener: it.listener.into(),
+            refusal: Some(it.refusal.into_owned()).filter(|why| !why.is_empty()),
             expires_in_ms: it.expires_ms.saturating_sub(now_ms),
         };
         let controllers = response.controllers.iter().map(|it| {
@@ -249,6 +252,12 @@ impl Admin {
         all
     }
 
+    /// Asks those brokers only for what they have counted, such as the bytes of their tiers. They look at no disk.
+    pub(crate) fn counters(&mut self, cluster: &Cluster) -> Each<i32, Healing> {
+        let ids = cluster.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id);
+        ids.map(|id| (id, self.describe_health(id, &DescribeHealthRequest::default()))).collect()
+    }
+
     /// The releases of the dedicated controllers, by id, as one broker hears them. One that is silent or older than 0.2.0 has none.
     pub fn controller_releases(&mut self, broker: i32) -> Result<BTreeMap<i32, Release>> {
         let mut request = DescribeHealthRequest::default();
@@ -292,14 +301,18 @@ impl Admin {
     }
 
     pub(super) fn healing_of(&mut self, id: i32, asks_controllers: bool) -> Result<Healing> {
+        let mut request = DescribeHealthRequest::default();
+        (request.asks_controllers, request.examines) = (asks_controllers, true);
+        self.describe_health(id, &request)
+    }
+
+    fn describe_health(&mut self, id: i32, request: &DescribeHealthRequest<'_>) -> Result<Healing> {
         // The API came with that feature, and the release before closes the connection.
         if !self.features(To::Broker(id))?.iter().any(|feature| feature.name == TIER_VERSION) {
             let why = "this broker tells no troubles: it is an older release, or not Ringbolt";
             return Err(Error::Refused(ErrorCode::UnsupportedVersion, why.into()));
         }
-        let mut request = DescribeHealthRequest::default();
-        (request.asks_controllers, request.examines) = (asks_controllers, true);
-        self.call_extension(To::Broker(id), &request, |response| {
+        self.call_extension(To::Broker(id), request, |response| {
             Healing::read(&response, crate::units::now())
         })
     }

@@ -32,7 +32,7 @@ const SKEW_TIMES_MAX: u64 = 4;
 const SMALL_BYTES_MAX: u64 = 16 << 20;
 /// The warnings that fail `--check`: with them, the loss of one more node may stop clients, clients will soon
 /// fail, records may be missing, or nobody knows.
-const FAILING_WARNINGS: [&str; 11] = [
+const FAILING_WARNINGS: [&str; 12] = [
     unchecked::UNCHECKED,
     "under-replicated",
     "too-few-replicas",
@@ -42,6 +42,7 @@ const FAILING_WARNINGS: [&str; 11] = [
     "dir-slow",
     "wrong-clock",
     "certificate-expiring",
+    "certificate-refused",
     "records-set-aside",
     "mirror-failed",
 ];
@@ -97,7 +98,7 @@ pub struct Finding {
     /// `bucket-missing`, `bucket-throttled`, `bucket-unreachable`, `bucket-refusing`, `bucket-read-only`,
     /// `bucket-wrong-clock`, `bucket-ahead`, `bucket-lacks-offsets`, `bucket-not-compacted`,
     /// `object-missing`, `object-damaged`, `object-archived`, `wrong-clock`, `records-lost`,
-    /// `hanging-transaction`, `records-set-aside`, `stray-copy`, `certificate-expiring`, `mirror-failed`,
+    /// `hanging-transaction`, `records-set-aside`, `stray-copy`, `certificate-expiring`, `certificate-refused`, `mirror-failed`,
     /// `link-failing` or `unchecked`.
     pub kind: &'static str,
     /// The incident in `ringbolt help incidents`.
@@ -193,13 +194,37 @@ impl Snapshot {
     }
 
     /// The bytes of each partition's largest replica.
-    pub fn sizes(&self) -> BTreeMap<TopicPartition, u64> {
-        let mut sizes = BTreeMap::new();
-        for replica in self.dirs.values().flatten().flatten().flat_map(|dir| &dir.replicas) {
-            let size = sizes.entry(replica.id.clone()).or_default();
-            *size = replica.bytes.max(*size);
+    pub fn sizes(&self) -> Sizes<'_> {
+        let mut sizes = BTreeMap::<_, BTreeMap<i32, u64>>::new();
+        let dirs = self.dirs.values().flatten().flatten();
+        for run in dirs.flat_map(|dir| dir.replicas.chunk_by(|a, b| a.id.topic == b.id.topic)) {
+            let of_topic = sizes.entry(run[0].id.topic.as_str()).or_default();
+            for replica in run {
+                let size = of_topic.entry(replica.id.partition).or_default();
+                *size = replica.bytes.max(*size);
+            }
         }
-        sizes
+        Sizes(sizes)
+    }
+}
+
+/// Bytes by topic and partition.
+pub struct Sizes<'a>(BTreeMap<&'a str, BTreeMap<i32, u64>>);
+
+impl Sizes<'_> {
+    /// Those of a partition, if a broker has told them.
+    pub fn get(&self, id: &TopicPartition) -> Option<u64> {
+        self.0.get(id.topic.as_str())?.get(&id.partition).copied()
+    }
+
+    /// The known ones of a topic, each with its partition.
+    pub fn of_topic(&self, name: &str) -> impl Iterator<Item = (u64, i32)> {
+        self.0.get(name).into_iter().flatten().map(|(partition, bytes)| (*bytes, *partition))
+    }
+
+    /// Their sum, if any is known.
+    pub fn sum(&self, name: &str) -> Option<u64> {
+        self.of_topic(name).map(|(bytes, _)| bytes).reduce(u64::saturating_add)
     }
 }
 
@@ -220,16 +245,20 @@ pub fn health(snapshot: &Snapshot) -> Vec<Finding> {
     }
     found.extend(links::findings(&snapshot.links));
     let sizes = snapshot.sizes();
-    let moves =
-        BTreeMap::from_iter(snapshot.reassignments.iter().map(|it| (&it.id, &it.adding[..])));
+    let moves = BTreeMap::from_iter(
+        snapshot
+            .reassignments
+            .iter()
+            .map(|it| ((it.id.topic.as_str(), it.id.partition), &it.adding[..])),
+    );
     for topic in &snapshot.topics {
         let min_isr = snapshot.min_isr.get(&topic.name).copied().unwrap_or(1);
         let mut hurt: BTreeMap<_, Vec<i32>> = BTreeMap::new();
-        for (id, partition) in topic.ids().iter().zip(&topic.partitions) {
-            if let Some(how) =
-                of_partition(partition, min_isr, moves.get(id).copied().unwrap_or_default())
-            {
-                hurt.entry(how).or_default().push(id.partition);
+        for partition in &topic.partitions {
+            let index = partition.partition;
+            let adding = moves.get(&(topic.name.as_str(), index)).copied().unwrap_or_default();
+            if let Some(how) = of_partition(partition, min_isr, adding) {
+                hurt.entry(how).or_default().push(index);
             }
         }
         let hurt = hurt.into_iter().map(|((severity, kind, incident, state), partitions)| {
@@ -382,9 +411,8 @@ fn of_partition(
     }
 }
 
-fn skew(topic: &Topic, sizes: &BTreeMap<TopicPartition, u64>) -> Option<Finding> {
-    let mut sizes =
-        Vec::from_iter(topic.ids().iter().filter_map(|id| Some((*sizes.get(id)?, id.partition))));
+fn skew(topic: &Topic, sizes: &Sizes<'_>) -> Option<Finding> {
+    let mut sizes = Vec::from_iter(sizes.of_topic(&topic.name));
     sizes.sort_unstable();
     let (largest, partition) = sizes.pop()?;
     let mean =

@@ -35,6 +35,7 @@ pub fn run(resolved: &Resolved, now: i64) -> Report {
     let (config, mut report) = (&resolved.config, Report::default());
     let (settings, cluster) = (&config.security, config.cluster.as_ref());
     let control = net::config::listeners::of_controller(config, &Vec::from_iter(resolved.shown()));
+    let hosts = net::config::listeners::advertised_hosts(config);
     for listener in config.listeners.iter().chain(&control) {
         let (name, host, port) = (&listener.name, &listener.host, listener.port);
         let inbound = settings.listeners.get(name).cloned().unwrap_or_default();
@@ -51,6 +52,13 @@ pub fn run(resolved: &Resolved, now: i64) -> Report {
         ));
         report.listener(settings, &inbound, is_local(host), harm);
         inbound.tls.iter().for_each(|tls| report.certificates(tls, now));
+        if let Some((tls, host)) = inbound.tls.as_ref().zip(hosts.get(name))
+            && tls.names_host(host) == Some(false)
+        {
+            report.warn(&format!(
+                "The certificate does not name the advertised host {host}, so clients that check the host refuse it."
+            ));
+        }
     }
     if let Some(cluster) = cluster {
         report.head("Connections to other nodes");

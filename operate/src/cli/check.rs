@@ -9,7 +9,9 @@ use net::config::ConfigError;
 use super::output::{self, Format};
 use super::settings::{Flags, INSTALLED};
 use super::{Exit, Outcome};
-use crate::check::{Finding, Level, Machine, Probes, Section, bucket, examine, security, settings};
+use crate::check::{
+    Finding, Level, Machine, Probes, Section, bucket, examine, key_stores, security, settings,
+};
 
 #[derive(clap::Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -59,6 +61,7 @@ fn machine(line: &Line) -> Outcome<(String, usize)> {
             net::process::shards::count_listed(&mut resolved.config, &settings);
             let probes = output::progress("Timing flushes", |_| Probes::take(&resolved.config));
             let mut sections = examine(&machine, &resolved.config, &probes, is_installed);
+            sections.extend(key_stores::examine(&resolved.config));
             let tried = |config| output::progress("Trying the bucket", |_| bucket::examine(config));
             sections.extend(resolved.bucket().map(tried));
             (resolved.review, Vec::new(), sections)

@@ -7,8 +7,10 @@ use coordinator::controller::TierChange;
 use engine::ids::{LeaderEpoch, Offset};
 
 use super::lead::Leading;
+use super::metadata::Objects;
 use super::upload::Staged;
 use super::{Archive, Job, epochs_of};
+use crate::bucket::Fault;
 use crate::keys::Writer;
 use crate::manifest::{Manifest, Object};
 use crate::tasks::try_all;
@@ -19,6 +21,33 @@ const EPOCHS_MAX: usize = 64;
 /// Most transactions that an entry knows as committed. A leader that lacks their markers writes an abort for the
 /// others, and readers of the tier still get their records.
 const COMMITTED_MAX: usize = 10_000;
+
+/// Takes the objects that end by the start of `tier` out of its sums.
+async fn count_out(objects: &mut Objects<'_>, tier: &mut Tier) -> Result<(), Fault> {
+    while tier.oldest.0 <= tier.start
+        && let Some(object) = objects.next().await?
+    {
+        tier.oldest = object.summary();
+        if object.end() <= tier.start {
+            (tier.objects, tier.bytes) =
+                (tier.objects - 1, tier.bytes - object.batch_bytes() as i64);
+        }
+    }
+    Ok(())
+}
+
+/// Finds the same sums from the objects that stay.
+async fn count_anew(objects: &mut Objects<'_>, tier: &mut Tier) -> Result<(), Fault> {
+    (tier.objects, tier.bytes, tier.oldest) = Default::default();
+    objects.at = tier.start;
+    while let Some(object) = objects.next().await? {
+        if tier.objects == 0 {
+            tier.oldest = object.summary();
+        }
+        (tier.objects, tier.bytes) = (tier.objects + 1, tier.bytes + object.batch_bytes() as i64);
+    }
+    Ok(())
+}
 
 impl Archive {
     /// Commits all staged objects, and drops those below `start`. No commit leaves staged objects out: a sweep would
@@ -99,14 +128,20 @@ impl Archive {
         }
         let mut objects =
             self.objects(job.id, before, Offset::new(before.oldest.0.value() - 1)).await?;
-        while tier.oldest.0 <= tier.start
-            && let Some(object) = objects.next().await?
-        {
-            tier.oldest = object.summary();
-            if object.end() <= tier.start {
-                (tier.objects, tier.bytes) =
-                    (tier.objects - 1, tier.bytes - object.batch_bytes() as i64);
+        let counted = match count_out(&mut objects, tier).await {
+            // The lost page may lie wholly below the start.
+            Err(fault) if fault.cause.is_of_object() => count_anew(&mut objects, tier).await,
+            counted => counted,
+        };
+        match counted {
+            // Uploads go on. The sums and the manifest keep the deleted objects until the start has passed the lost page.
+            Err(fault) if fault.cause.is_of_object() => {
+                (tier.objects, tier.bytes, tier.oldest) =
+                    (before.objects, before.bytes, before.oldest);
+                let Manifest { pages, objects } = &*objects.root;
+                return Ok(Manifest { pages: pages.clone(), objects: objects.clone() });
             }
+            counted => counted?,
         }
         let (pages, objects) =
             (objects.root.pages_from(tier.start), objects.root.objects_from(tier.start));

@@ -20,7 +20,11 @@ pub(super) fn parse(text: &str, after: &str) -> Result<(Vec<String>, Option<Stri
     if next.is_none() && text.contains("<IsTruncated>true<") {
         return Err(refused("the server cuts a listing short, and does not know ListObjectsV2"));
     }
-    if !keys.is_sorted() || keys.first().is_some_and(|first| **first <= *after) {
+    // Amazon compares whole keys. SeaweedFS goes directory by directory, so `a/` precedes `a-b/`. Within one directory they agree.
+    let all = || std::iter::once(after).chain(keys.iter().map(String::as_str));
+    if !all().is_sorted_by(|a, b| a < b)
+        && !all().is_sorted_by(|a, b| a.split('/').lt(b.split('/')))
+    {
         return Err(refused("the server does not list keys in their order from a given one on"));
     }
     Ok((keys, next))
@@ -40,4 +44,17 @@ fn a_listing_may_have_any_namespace_and_must_be_whole() {
     }
     assert!(parse(&page("", "<IsTruncated>true</IsTruncated>"), "").is_err());
     assert!(parse(&page("", ""), "a").is_err() && parse("<html></html>", "").is_err());
+}
+
+#[test]
+fn keys_may_come_in_either_order_but_not_in_none() {
+    let is_taken = |after: &str, keys: &[&str]| {
+        let keys = keys.iter().map(|key| format!("<Contents><Key>{key}</Key></Contents>"));
+        parse(&format!("{ROOT}>{}</ListBucketResult>", String::from_iter(keys)), after).is_ok()
+    };
+    assert!(is_taken("", &["prod-dr/1", "prod/1"]) && is_taken("", &["prod/1", "prod-dr/1"]));
+    assert!(is_taken("prod/~", &["prod-dr/1"]) && is_taken("prod-dr/~", &["prod/1"]));
+    assert!(
+        !is_taken("", &["prod/2", "prod/1"]) && !is_taken("", &["prod/1", "prod-dr/1", "prod/2"])
+    );
 }

@@ -12,7 +12,9 @@ const SKEW_MAX: Duration = Duration::from_secs(5 * 60);
 /// Only the code of an error is shown. Its other parts may have the key's id and the signature.
 pub(super) fn fault(status: u16, text: &str, key: &str, skew: Option<Duration>) -> Fault {
     let code = text.split_once("<Code>").map_or("", |(_, rest)| rest);
-    let code = String::from_iter(code.chars().take_while(char::is_ascii_alphanumeric).take(64));
+    let code = String::from_iter(
+        code.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '.').take(64),
+    );
     let (cause, meaning) = match (status, &*code) {
         (_, "NoSuchBucket") => (Cause::NoBucket, "the bucket does not exist".into()),
         (404, "NoSuchKey") => (Cause::Missing, format!("the object {key} does not exist")),
@@ -21,6 +23,9 @@ pub(super) fn fault(status: u16, text: &str, key: &str, skew: Option<Duration>) 
             Cause::Archived,
             format!("the object {key} is archived, and must be brought back before it can be read"),
         ),
+        (400, code) if code.starts_with("KMS.") && !code.contains("Throttling") => {
+            (Cause::Refused, "the server cannot use the KMS key".into())
+        }
         (_, "InvalidAccessKeyId") => {
             (Cause::Denied, "the server does not know the access key".into())
         }
@@ -56,6 +61,8 @@ fn a_refusal_shows_its_code_alone() {
         "<Error><Code>SignatureDoesNotMatch</Code><AWSAccessKeyId>AKIA</AWSAccessKeyId></Error>";
     let expected = Fault::new(Cause::Denied, "the secret key is wrong (403 SignatureDoesNotMatch)");
     assert_eq!(fault(403, text, "k", None), expected);
+    let of_kms = fault(400, "<Code>KMS.DisabledException</Code>", "k", None);
+    assert_eq!(of_kms.message, "the server cannot use the KMS key (400 KMS.DisabledException)");
     let causes = [(503, "<Code>SlowDown<"), (503, ""), (404, "<html>"), (404, "<Code>NoSuchKey<")];
     let causes = causes.map(|(status, text)| fault(status, text, "k", None).cause);
     assert_eq!(causes, [Cause::Throttled, Cause::Unreachable, Cause::Refused, Cause::Missing]);

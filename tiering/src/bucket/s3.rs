@@ -41,7 +41,7 @@ pub struct S3Settings {
     pub secret: Secret,
     /// A file with the authorities to trust in place of the system's.
     pub trust_store: Option<String>,
-    /// The longest time for one request.
+    /// The longest time in which a request makes no progress.
     pub timeout: Duration,
     /// The token of a temporary key; empty otherwise.
     #[doc(hidden)]
@@ -120,7 +120,7 @@ impl S3 {
         let bucket = settings.address()?;
         let host = bucket.base_url().host_str().unwrap_or_default();
         let agent =
-            security::lasting_agent(host, settings.trust_store.as_deref(), settings.timeout)?;
+            security::transfer_agent(host, settings.trust_store.as_deref(), settings.timeout)?;
         let keys = AccessKeys {
             id: settings.key_id.clone(),
             secret: settings.secret.clone(),

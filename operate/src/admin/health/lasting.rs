@@ -16,6 +16,7 @@ pub(super) fn findings(all: &Each<i32, Healing>) -> Vec<Finding> {
     let mut found = Vec::new();
     for (&id, healing) in all.iter().filter_map(|(id, it)| Some((id, it.as_ref().ok()?))) {
         let mut own = Vec::from_iter(of_certificates(&healing.certificates));
+        own.extend(of_renewals(&healing.certificates));
         if let Some(it) = &healing.examination {
             own.extend(it.losses.chunk_by(|a, b| a.id.topic == b.id.topic).map(of_losses));
             own.extend(it.transactions.iter().filter_map(of_transaction));
@@ -43,7 +44,9 @@ pub(super) fn findings(all: &Each<i32, Healing>) -> Vec<Finding> {
         };
         found.extend(own.into_iter().map(of_broker));
         for (id, controller) in &healing.controllers {
-            let finding = of_certificates(&controller.certificates);
+            let finding = of_certificates(&controller.certificates)
+                .into_iter()
+                .chain(of_renewals(&controller.certificates));
             found.extend(
                 finding.map(|it| Finding { text: format!("Controller {id}: {}.", it.text), ..it }),
             );
@@ -132,6 +135,17 @@ fn of_certificates(all: &[Certificate]) -> Option<Finding> {
     })
 }
 
+/// One finding for the changed key stores that a node has refused. It would not refuse them at its next start.
+fn of_renewals(all: &[Certificate]) -> Option<Finding> {
+    let refused = all.iter().filter(|it| it.refusal.is_some());
+    let why = refused.clone().next()?.refusal.as_ref()?;
+    let listeners = Vec::from_iter(refused.map(|it| it.listener.as_str())).join(", ");
+    let text = format!(
+        "it keeps its old certificate for {listeners}: {why}. Replace the file before a restart"
+    );
+    Some(Finding::new(Severity::Warning, "certificate-refused", "expiring-certificate", text))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -155,7 +169,11 @@ mod tests {
     #[test]
     fn a_certificate_fails_the_check_in_its_last_two_weeks() {
         let left = |days: i64| {
-            vec![Certificate { listener: "L".into(), expires_in_ms: days * 86_400_000 }]
+            vec![Certificate {
+                listener: "L".into(),
+                expires_in_ms: days * 86_400_000,
+                refusal: None,
+            }]
         };
         let failing = ("certificate-expiring".to_owned(), true);
         assert_eq!(outcome(false, |it, _| it.certificates = left(14)), (String::new(), false));
