@@ -47,7 +47,8 @@ pub use group_member::GroupMember;
 pub use groups::{Group, GroupListing, Member};
 pub use healing::{Certificate, ControllerHealth, Damaged, DirProgress, Healing, Release};
 pub use health::{
-    Finding, ReachedLimit, Severity, Snapshot, USED_PERCENT_MAX, fails_check, health, health_with,
+    Finding, ReachedLimit, Severity, Sizes, Snapshot, USED_PERCENT_MAX, fails_check, health,
+    health_with,
 };
 pub(crate) use health::{START_CONTROLLERS, majority_responds, slower_than, unexamined};
 pub use lifecycle::NewTopic;
@@ -241,10 +242,13 @@ impl Admin {
         let mut addresses = self.target.bootstrap.clone();
         let known = self.known.brokers.iter().map(|broker| broker.address.clone());
         addresses.extend(known.filter(|address| !self.target.bootstrap.contains(address)));
-        addresses.sort_by_key(|address| !self.clients.contains_key(address));
+        self.forget_silent();
+        let is_known = |it: &String| self.clients.contains_key(it) || self.silent.contains_key(it);
+        let (known, new): (Vec<_>, Vec<_>) = addresses.into_iter().partition(is_known);
+        let new = self.target.connect_each(new).map(|(address, client)| (address, Some(client)));
         let mut reasons = Vec::new();
-        for address in addresses {
-            match self.exchange_at(&address, talk) {
+        for (address, connected) in known.into_iter().map(|address| (address, None)).chain(new) {
+            match self.exchange_over(&address, connected, talk) {
                 Err(Error::Unreached(why)) => reasons.push(why),
                 outcome => return outcome,
             }
@@ -261,16 +265,30 @@ impl Admin {
         address.ok_or_else(|| Error::Unreached(format!("broker {id} is down or does not exist")))
     }
 
-    fn exchange_at(&mut self, address: &str, talk: &mut Talk<'_>) -> Result<()> {
-        let silence = || Error::Unreached(format!("{address} does not respond in time"));
+    fn forget_silent(&mut self) {
         self.silent
             .retain(|_, since| self.patience.is_some() || since.elapsed() < self.target.timeout);
+    }
+
+    fn exchange_at(&mut self, address: &str, talk: &mut Talk<'_>) -> Result<()> {
+        self.exchange_over(address, None, talk)
+    }
+
+    /// The same with the outcome of a new connection, if the caller has made one.
+    fn exchange_over(
+        &mut self,
+        address: &str,
+        connected: Option<std::result::Result<Client, ClientError>>,
+        talk: &mut Talk<'_>,
+    ) -> Result<()> {
+        let silence = || Error::Unreached(format!("{address} does not respond in time"));
+        self.forget_silent();
         if self.silent.contains_key(address) {
             return Err(silence());
         }
         let kept = self.clients.remove(address);
         let was_kept = kept.is_some();
-        let client = kept.map_or_else(|| self.target.connect(address), Ok);
+        let client = kept.map(Ok).or(connected).unwrap_or_else(|| self.target.connect(address));
         if let (Ok(client), Some(_)) = (&client, self.patience) {
             _ = client.set_timeout(self.patience);
         }

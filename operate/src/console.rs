@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use maud::html;
 use net::api::authorizer::AUDIT_DENIED;
-use net::config::admin::Console as Mode;
+use net::config::admin::{CONSOLE_CLIENT_ID, Console as Mode};
 use net::process::Node;
 use net::wire::ErrorCode;
 use security::Connector;
@@ -30,6 +30,8 @@ mod groups;
 mod lifecycle;
 mod links;
 mod messages;
+mod needle;
+mod once;
 mod overview;
 mod payload;
 mod principals;
@@ -63,6 +65,8 @@ pub struct Console {
     traffic: Arc<Mutex<traffic::Traffic>>,
     cluster_traffic: Arc<Mutex<cluster_traffic::ClusterTraffic>>,
     turns: turns::Turns,
+    /// The partition and the offset of each record that the form has just produced.
+    produced: once::Submissions<(i32, i64)>,
 }
 
 /// One request that was let in.
@@ -92,6 +96,7 @@ impl Console {
             traffic: traffic::record(node, started),
             cluster_traffic: cluster_traffic::record(node, started),
             turns: turns::Turns::default(),
+            produced: once::Submissions::default(),
         })
     }
 
@@ -179,7 +184,7 @@ impl Console {
         // A change waits for a commit, and may have to outlast an election.
         let timeout = if request.method == "POST" { PATIENCE } else { TIMEOUT };
         let visit = |target: Target, principal: &str| {
-            let target = Target { client_id: "ringbolt-console".into(), timeout, ..target };
+            let target = Target { client_id: CONSOLE_CLIENT_ID.into(), timeout, ..target };
             let mut admin = Admin::short_lived(target, PATIENCE).frugal();
             admin.cluster().map(|_| Visit {
                 console: self,

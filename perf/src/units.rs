@@ -4,19 +4,22 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Parses a size in bytes: `512`, `64k`, `64KiB`, `1MiB`, `2G` (powers of 1,024 throughout).
+/// Parses a size in bytes: `512`, `64k`, `64KiB`, `1MiB`, `2G` (powers of 1,024) or `10MB` (powers of 1,000).
 pub fn parse_size(text: &str) -> Result<usize, String> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let number: usize = text[..digits].parse().map_err(|_| format!("{text:?} is no size"))?;
-    let shift = match text[digits..].to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" | "kib" => 10,
-        "m" | "mb" | "mib" => 20,
-        "g" | "gb" | "gib" => 30,
+    let unit: usize = match text[digits..].to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "k" | "kib" => 1 << 10,
+        "m" | "mib" => 1 << 20,
+        "g" | "gib" => 1 << 30,
+        "kb" => 1_000,
+        "mb" => 1_000_000,
+        "gb" => 1_000_000_000,
         unit => return Err(format!("unknown unit {unit:?}; b, k, m and g are known")),
     };
-    number.checked_shl(shift).filter(|n| n >> shift == number).ok_or("too large".to_owned())
+    number.checked_mul(unit).ok_or("too large".to_owned())
 }
 
 /// How fast requests come.
@@ -114,7 +117,7 @@ mod tests {
     fn what_people_write_is_understood() {
         assert_eq!(parse_size("4KiB"), Ok(4096));
         assert_eq!(parse_size("100"), Ok(100));
-        assert_eq!(parse_size("1m"), Ok(1 << 20));
+        assert_eq!(["1m", "10MB"].map(parse_size), [Ok(1 << 20), Ok(10_000_000)]);
         assert!(parse_size("k").is_err() && parse_size("4x").is_err() && parse_size("").is_err());
         assert!(parse_size("99999999999g").is_err());
         assert_eq!(parse_rate("max"), Ok(Rate::Max));

@@ -35,7 +35,7 @@ pub struct Lag {
     pub committed: i64,
     /// The high watermark; `None`: the leader did not tell.
     pub end: Option<i64>,
-    /// The offsets between the two; never negative.
+    /// The offsets between the two that the log still has; never negative.
     pub lag: Option<i64>,
     /// Only in a share group. `committed` is its start then, and `lag` omits the finished records behind that.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -133,10 +133,20 @@ impl Admin {
         let ids = committed.values().flatten().flat_map(BTreeMap::keys);
         let ids =
             BTreeSet::from_iter(ids.chain(windows.values().flatten().flat_map(BTreeMap::keys)));
-        let ends = self.offsets(&Vec::from_iter(ids.into_iter().cloned()), OffsetSpec::Latest)?;
+        let ids = Vec::from_iter(ids.into_iter().cloned());
+        let ends = self.offsets(&ids, OffsetSpec::Latest)?;
+        // A group at the end of a partition has missed no deleted record.
+        let is_behind = |(id, at): (&TopicPartition, &i64)| {
+            matches!(ends.get(id), Some(Ok(end)) if end > at).then(|| id.clone())
+        };
+        let behind =
+            BTreeSet::from_iter(committed.values().flatten().flatten().filter_map(is_behind));
+        let starts = self.offsets(&Vec::from_iter(behind), OffsetSpec::Earliest)?;
         let lag = |id, committed: i64, window: Option<Window>| {
             let end = ends.get(&id).and_then(|end| end.as_ref().ok().copied());
-            let behind = end.map(|end| end.max(committed) - committed);
+            let start = starts.get(&id).and_then(|start| start.as_ref().ok().copied());
+            let next = start.map_or(committed, |start| start.max(committed));
+            let behind = end.map(|end| end.max(next) - next);
             Lag {
                 id,
                 committed,

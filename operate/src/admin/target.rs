@@ -20,6 +20,8 @@ use super::{Error, Result};
 const ATTEMPTS_MAX: u32 = 16;
 /// The pause after a connection that was accepted and closed.
 const CLOSED_PAUSE: Duration = Duration::from_millis(25);
+/// The time that an address has for itself, before the next one is tried beside it.
+const HEAD_START: Duration = Duration::from_millis(500);
 
 /// The way to a cluster.
 #[derive(Clone, Debug)]
@@ -167,6 +169,39 @@ impl Target {
         begin();
         drop(sender);
         outcomes.recv().unwrap_or(Err(ClientError::Closed))
+    }
+
+    /// Connects to each address, and gives the outcomes as they come. The next attempt begins when the caller asks for
+    /// another outcome, or beside one that takes long: a frozen broker accepts connections, and never answers.
+    pub(super) fn connect_each(
+        &self,
+        addresses: Vec<String>,
+    ) -> impl Iterator<Item = (String, Result<Client, ClientError>)> + use<> {
+        let ((sender, outcomes), target) = (mpsc::channel(), self.clone());
+        let (mut waiting, mut running) = (addresses.into_iter(), 0);
+        std::iter::from_fn(move || {
+            while let Some(address) = waiting.next() {
+                let attempt = {
+                    let (target, address, sender) =
+                        (target.clone(), address.clone(), sender.clone());
+                    move || _ = sender.send((address.clone(), target.connect(&address)))
+                };
+                let is_alone = running == 0 && waiting.as_slice().is_empty();
+                if is_alone
+                    || std::thread::Builder::new().name("connect".into()).spawn(attempt).is_err()
+                {
+                    let client = target.connect(&address);
+                    return Some((address, client));
+                }
+                running += 1;
+                if let Ok(outcome) = outcomes.recv_timeout(HEAD_START) {
+                    running -= 1;
+                    return Some(outcome);
+                }
+            }
+            running = u32::checked_sub(running, 1)?;
+            outcomes.recv().ok()
+        })
     }
 
     fn connect_in_turns(&self, address: &str) -> Result<Client, ClientError> {

@@ -1,5 +1,7 @@
 //! `ringbolt produce`: writes the lines of standard input to a topic.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::os::fd::AsFd as _;
 
@@ -9,7 +11,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use serde_json::json;
 
 use super::output::{self, Format};
-use super::records::{Bytes, Json, unescape};
+use super::records::{Bytes, Input, unescape};
 use super::{Connection, Outcome, config, topic};
 use crate::admin::{Expiry, Producer, Resource};
 use crate::units;
@@ -50,7 +52,7 @@ pub(super) struct Line {
     /// Write an empty value as null, which deletes its key from a compacted topic
     #[arg(short = 'Z', long)]
     tombstones: bool,
-    /// Take key, value, headers and timestamp from lines as `consume --format json` prints them
+    /// Take key, value, headers, timestamp and partition from lines as `consume --format json` prints them
     #[arg(long, conflicts_with = "key_separator")]
     from_json: bool,
     /// Also write records that are older than the topic's retention.ms
@@ -60,6 +62,12 @@ pub(super) struct Line {
     connection: Connection,
     #[arg(skip)]
     expiry: Option<Expiry>,
+    /// The number of the topic's partitions.
+    #[arg(skip)]
+    partitions: usize,
+    /// The same for the topics that lines of JSON name; `None` if this cluster does not show one.
+    #[arg(skip)]
+    sources: RefCell<BTreeMap<String, Option<usize>>>,
 }
 
 /// In the order of [`Codec::ALL`].
@@ -78,6 +86,7 @@ impl Line {
         let mut admin = self.connection.admin()?;
         let topic = topic::find(&mut admin, &self.topic)?;
         topic::select(&topic, self.partition.as_slice())?;
+        self.partitions = topic.partitions.len();
         let configs = admin.configs(&Resource::Topic(self.topic.clone())).unwrap_or_default();
         let limit = config::value(&configs, "max.message.bytes").and_then(|it| it.parse().ok());
         self.expiry = (!self.allow_expired).then(|| admin.expiry(&self.topic));
@@ -137,7 +146,22 @@ impl Line {
     }
 
     /// All lines before a wrong one are written.
-    fn send(&self, producer: &mut Producer, line: &[u8], number: u64) -> Outcome {
+    fn send(&self, producer: &mut Producer, mut line: &[u8], number: u64) -> Outcome {
+        if number == 1 {
+            if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
+                return Err(
+                    "the input begins with the byte order mark of UTF-16: save it as UTF-8".into(),
+                );
+            }
+            line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
+        }
+        line = line.strip_suffix(b"\r").unwrap_or(line);
+        // Elsewhere it is a record with an empty value.
+        if line.trim_ascii().is_empty()
+            && (self.from_json || self.key_separator.is_some() && line.is_empty())
+        {
+            return Ok(());
+        }
         let read = match self.parse(line) {
             Ok(read) => read,
             Err(why) => {
@@ -172,10 +196,23 @@ impl Line {
                 .filter(|it| !(self.tombstones && it.is_empty())),
             headers: &Vec::from_iter(own.chain(common)),
         };
-        Ok(producer.send(self.partition, &record)?)
+        Ok(producer.send(self.partition.or_else(|| self.source_partition(&read)), &record)?)
     }
 
-    fn parse(&self, line: &[u8]) -> Result<Json, String> {
+    /// The partition that a line names. Its producer may have had another partitioner, and a key must stay with its later
+    /// records. Where the source has another number of partitions, keys have to be spread anew.
+    fn source_partition(&self, read: &Input) -> Option<i32> {
+        let partition = read.partition.filter(|it| (0..self.partitions as i32).contains(it))?;
+        let Some(name) = &read.topic else { return Some(partition) };
+        let mut sources = self.sources.borrow_mut();
+        if !sources.contains_key(name) {
+            let topic = self.connection.admin().ok().and_then(|mut admin| admin.topic(name).ok());
+            sources.insert(name.clone(), topic.map(|it| it.partitions.len()));
+        }
+        sources[name].is_none_or(|count| count == self.partitions).then_some(partition)
+    }
+
+    fn parse(&self, line: &[u8]) -> Result<Input, String> {
         if self.from_json {
             return serde_json::from_slice(line).map_err(|error| {
                 format!("is not a record such as {{\"key\":\"k\",\"value\":\"v\"}}: {error}")
@@ -187,6 +224,6 @@ impl Line {
             let at = at.ok_or_else(|| format!("lacks the key separator {separator:?}"))?;
             (key, value) = (Some(Bytes(line[..at].into())), &line[at + separator.len()..]);
         }
-        Ok(Json { key, value: Some(Bytes(value.into())), ..Json::default() })
+        Ok(Input::new(key, Bytes(value.into())))
     }
 }

@@ -14,8 +14,7 @@ pub(super) const PLACEHOLDERS: &str = r"Placeholders of -f:
   %T time in ms  %d time as a date in UTC   %% \n \r \t \0 \\";
 
 /// A record in JSON.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[derive(Debug, Serialize)]
 pub(super) struct Json {
     pub topic: String,
     pub partition: i32,
@@ -24,6 +23,29 @@ pub(super) struct Json {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<(String, Option<Bytes>)>,
+}
+
+/// A record to produce. Its JSON is that of [`Json`], and may leave out all but the value.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Input {
+    pub topic: Option<String>,
+    pub partition: Option<i32>,
+    #[serde(rename = "offset")]
+    _offset: Option<i64>,
+    pub timestamp: Option<i64>,
+    pub key: Option<Bytes>,
+    /// Only `null` makes a tombstone. Without this attribute, a missing field would make one, too.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub value: Option<Bytes>,
+    #[serde(default)]
+    pub headers: Vec<(String, Option<Bytes>)>,
+}
+
+impl Input {
+    pub(super) fn new(key: Option<Bytes>, value: Bytes) -> Input {
+        Input { key, value: Some(value), ..Input::default() }
+    }
 }
 
 impl Json {

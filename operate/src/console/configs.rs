@@ -31,7 +31,7 @@ fn page(visit: &mut Visit<'_>, resource: &Resource) -> Result<Page> {
     let rows = html! {
         @for it in rows { tr {
             td.wrap.third { @if is_editable && !it.read_only { a href=(edit(&it.name)) title="Change" { (it.name) } } @else { (it.name) } }
-            td.wrap { @if it.sensitive { span.dim { "secret" } } @else { code { (view::known(it.value.clone())) } } }
+            td.wrap { @if it.sensitive { span.dim { "secret" } } @else { code { (view::known(it.value.as_ref().map(|value| config::explained(&it.name, value)))) } } }
             td { @match it.source {
                 "default" => span.dim { "default" },
                 "static" => span.badge.idle title="From the node's file, environment or flags" { "static" },
@@ -49,7 +49,9 @@ pub(super) fn setting(text: &str) -> Result<(String, String)> {
     if text.len() > NAME_BYTES_MAX {
         return Err(Error::Invalid(format!("a setting has at most {NAME_BYTES_MAX} bytes")));
     }
-    config::setting(text).map_err(|why| Error::Invalid(why).of(text))
+    let trimmed =
+        text.split_once('=').map(|(name, value)| format!("{}={}", name.trim(), value.trim()));
+    config::setting(trimmed.as_deref().unwrap_or(text)).map_err(|why| Error::Invalid(why).of(text))
 }
 
 /// The form for the setting that the visitor has chosen.

@@ -38,10 +38,25 @@ function update(old, fresh) {
   before.slice(after.length).forEach((child) => child.remove());
 }
 
-// Puts the new records on top. A record that the visitor has opened is never dropped.
+// Puts the new records on top. A record that the visitor has opened is never dropped, and keeps its place on the screen.
 function extendTail(fresh) {
+  const opened = $("#tail > details[open]"), top = () => opened?.getBoundingClientRect().top ?? 0, before = top();
   $("#tail").prepend(...fresh.children);
   [...$("#tail").children].slice(TAIL_ROWS_MAX).forEach((row) => row.open || row.remove());
+  scrollBy({ top: top() - before, behavior: "instant" });
+}
+
+// The server reads no form that is far too large, so it could not show the visitor's input again.
+function checkSize(event) {
+  const { bytesMax } = event.target.dataset, { value, value_as } = event.target.elements;
+  if (!bytesMax) return;
+  const digits = () => value.value.replace(/\s/g, "").length;
+  const bytes = { hex: digits() / 2, base64: digits() * 3 / 4 - 2 }[value_as.value] ?? new Blob([value.value]).size;
+  if (bytes <= bytesMax) return;
+  event.preventDefault();
+  $("#stale").textContent = `The value is too large: this form takes ${bytesMax / 1024} KiB. Use ringbolt produce.`;
+  $("#stale").hidden = false;
+  $("#stale").scrollIntoView({ block: "nearest" });
 }
 
 const interval = () => $("#tail") ? TAIL_MS : REFRESH_MS;
@@ -91,6 +106,8 @@ addEventListener("keydown", (event) => {
   const action = link ? () => link.click() : keys[event.key];
   if (action) { event.preventDefault(); action(); }
 });
+
+addEventListener("submit", checkSize);
 
 addEventListener("DOMContentLoaded", () => {
   Object.assign($("#theme"), { hidden: false, onclick: switchTheme });

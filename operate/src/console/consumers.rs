@@ -108,9 +108,8 @@ fn consumers(
         let reads = |member: &&Member| member.assignment.iter().any(|id| id.topic == topic);
         let members = described.as_ref().map(|it| it.members.iter().filter(reads).count());
         let members = members.or((group.state == "Empty").then_some(0));
-        let has_uncommitted = described.map_or(members.is_none(), |it| {
-            groups::uncommitted(&it, &lags).iter().any(|id| id.topic == topic)
-        });
+        let uncommitted = groups::uncommitted(visit, described.as_ref(), &lags);
+        let has_uncommitted = members.is_none() || uncommitted.iter().any(|id| id.topic == topic);
         if !lags.is_empty() || members.is_some_and(|count| count > 0) {
             all.push(Consumer { group, members, lags, has_uncommitted });
         }

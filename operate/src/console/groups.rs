@@ -38,11 +38,33 @@ fn history(visit: &Visit<'_>, group: &str) -> Vec<(i64, u64)> {
     lag::history(&visit.console.node, group).iter().map(|it| (it.at_ms, it.lag)).collect()
 }
 
-/// The partitions that a member holds, and in which the group has no offset.
-pub(super) fn uncommitted<'g>(group: &'g Group, lags: &[Lag]) -> BTreeSet<&'g TopicPartition> {
+/// The partitions in which the group has no offset: those that a member holds, and those with records in its topics.
+pub(super) fn uncommitted(
+    visit: &mut Visit<'_>,
+    group: Option<&Group>,
+    lags: &[Lag],
+) -> BTreeSet<TopicPartition> {
     let committed = BTreeSet::from_iter(lags.iter().map(|it| &it.id));
-    let assigned = group.members.iter().flat_map(|it| &it.assignment);
-    assigned.filter(|id| !committed.contains(id)).collect()
+    let mut others = of_topics(visit, committed.iter().copied());
+    others.retain(|id| !committed.contains(id));
+    let [starts, ends] = [OffsetSpec::Earliest, OffsetSpec::Latest]
+        .map(|spec| visit.admin.offsets(&others, spec).unwrap_or_default());
+    others.retain(|id| !matches!((starts.get(id), ends.get(id)), (Some(Ok(start)), Some(Ok(end))) if start >= end));
+    let assigned = group.iter().flat_map(|it| &it.members).flat_map(|it| &it.assignment);
+    assigned.filter(|id| !committed.contains(id)).cloned().chain(others).collect()
+}
+
+/// All partitions of the topics of these partitions. A visitor who sees an offset in a topic may describe it.
+pub(super) fn of_topics<'i>(
+    visit: &Visit<'_>,
+    ids: impl Iterator<Item = &'i TopicPartition>,
+) -> Vec<TopicPartition> {
+    let image = visit.console.node.metrics.image();
+    let count = |name: &str| image.topic(name).map_or(0, |it| it.partitions.len() as i32);
+    let topics = BTreeSet::from_iter(ids.map(|id| id.topic.as_str())).into_iter();
+    topics
+        .flat_map(|name| (0..count(name)).map(move |index| TopicPartition::new(name, index)))
+        .collect()
 }
 
 /// The sum is only a lower bound while a partition has no leader, or is [`uncommitted`].
@@ -61,7 +83,8 @@ fn rows(visit: &mut Visit<'_>, groups: &[GroupListing]) -> Markup {
         let names = std::slice::from_ref(&listed.name);
         let group = has_members.then(|| visit.admin.describe_groups(names).and_then(only).ok());
         // A group that cannot be described may have some.
-        group.is_some_and(|it| it.is_none_or(|it| !uncommitted(&it, lags).is_empty()))
+        matches!(group, Some(None))
+            || !uncommitted(visit, group.flatten().as_ref(), lags).is_empty()
     };
     // The sampler has the node's rights, so its history needs the visitor's right to the offsets.
     let rows = Vec::from_iter(groups.iter().map(|it| {
@@ -105,9 +128,9 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
         group.members.iter().flat_map(|it| it.assignment.iter().map(move |id| (id, it))),
     );
     let passes = view::filter(request);
-    let uncommitted = uncommitted(&group, &lags);
+    let uncommitted = uncommitted(visit, Some(&group), &lags);
     let committed = lags.iter().map(|it| (&it.id, Some(it)));
-    let all = committed.chain(uncommitted.iter().map(|id| (*id, None)));
+    let all = committed.chain(uncommitted.iter().map(|id| (id, None)));
     let mut all = Vec::from_iter(all.filter(|(id, _)| passes(&id.to_string())));
     match request.field("sort") {
         "lag" => all.sort_by_key(|(_, it)| Reverse(it.and_then(|it| it.lag))),

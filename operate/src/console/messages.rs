@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use maud::{Markup, html};
 
+use super::needle::Needle;
 use super::search::{self, Hit, RECORDS_MAX};
 use super::view::{self, Page, count, number};
 use super::{Visit, payload};
-use crate::admin::{Error, FetchOptions, OffsetSpec, Record, Result, TopicPartition, only};
+use crate::admin::{Each, Error, FetchOptions, OffsetSpec, Record, Result, TopicPartition, only};
 use crate::schemas::{Decoder, Decoding, Registry};
 use crate::units;
 
@@ -29,7 +30,8 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     let request = visit.request;
     let ids = visit.admin.topic(request.field("name"))?.ids();
     let starts = [
-        ("", "the newest, back"),
+        ("", "the newest, or the value beside"),
+        ("newest", "the newest, back"),
         ("oldest", "the oldest"),
         ("offset", "an offset"),
         ("time", "a time"),
@@ -74,19 +76,19 @@ fn found(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Markup> 
         (first..=last).contains(&id.partition)
             && (next.is_empty() || resumed.contains_key(&id.partition))
     });
-    // A value counts even if the visitor has not said of which kind it is.
-    let (spec, lowest) = match (from, number::<i64>(&at.replace(',', ""), "the offset")) {
-        ("" | "oldest", _) if at.is_empty() => (OffsetSpec::Earliest, 0),
-        _ if !next.is_empty() => (OffsetSpec::Earliest, 0),
-        ("offset", offset) | ("" | "oldest", offset @ Ok(_)) => (OffsetSpec::Earliest, offset?),
-        _ => (OffsetSpec::Time(units::parse_time(at, units::now()).map_err(Error::Invalid)?), 0),
+    let is_at_unused = ["newest", "oldest"].contains(&from) && !at.is_empty();
+    let backwards = from == "newest" || from.is_empty() && at.is_empty();
+    let (spec, lowest) = if backwards || from == "oldest" || !next.is_empty() {
+        (OffsetSpec::Earliest, 0)
+    } else {
+        start_at(from, at)?
     };
-    let (backwards, mut left, mut errors) =
-        (from.is_empty() && at.is_empty(), BTreeMap::new(), Vec::new());
+    let (mut left, mut errors) = (BTreeMap::new(), Vec::new());
+    let ends = visit.admin.offsets(&ids, OffsetSpec::Stable)?;
+    let undecided = behind_transactions(visit, &ends);
+    let is_beyond = ends.values().all(|end| end.as_ref().is_ok_and(|end| *end < lowest));
     let starts = visit.admin.offsets(&ids, spec)?;
-    for ((id, start), end) in
-        starts.into_iter().zip(visit.admin.offsets(&ids, OffsetSpec::Stable)?.into_values())
-    {
+    for ((id, start), end) in starts.into_iter().zip(ends.into_values()) {
         match (start, end, resumed.get(&id.partition)) {
             (Ok(start), Ok(end), Some(at)) if backwards => {
                 _ = left.insert(id.partition, start..end.min(*at))
@@ -106,6 +108,9 @@ fn found(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Markup> 
     Ok(html! {
         @if is_cut { (view::note("idle", &format!("Partitions {first} to {last} only."), "Name another range to search the others.")) }
         (unreadable(&errors))
+        (undecided)
+        @if is_at_unused { (view::note("idle", &format!("The search starts at the {from}."), "It does not use the offset or time.")) }
+        @if is_beyond && lowest > 0 { (view::note("idle", &format!("No partition reaches offset {}.", count(lowest)), "")) }
         @if is_late { (view::note("idle", "The search is not finished.", html! { a href=(next) { "Search on" } })) }
         section {
             (legend())
@@ -116,6 +121,38 @@ fn found(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Markup> 
             }
         }
     })
+}
+
+/// Where a search starts for the value `at` of the kind `from`: the place in each log, and the lowest offset. If the
+/// visitor has not named the kind, a number is an offset unless it can be a time in milliseconds.
+fn start_at(from: &str, at: &str) -> Result<(OffsetSpec, i64)> {
+    let offset = number::<i64>(&at.replace(',', ""), "the offset");
+    let time = units::parse_time(at, units::now()).map_err(Error::Invalid);
+    match (from, offset, time) {
+        ("offset", offset, _) => Ok((OffsetSpec::Earliest, offset?)),
+        ("", Ok(offset), Err(_)) => Ok((OffsetSpec::Earliest, offset)),
+        (_, _, time) => Ok((OffsetSpec::Time(time?), 0)),
+    }
+}
+
+/// A note on the offsets that lie behind these last `stable` ones, if there are any.
+pub(super) fn behind_transactions(
+    visit: &mut Visit<'_>,
+    stable: &Each<TopicPartition, i64>,
+) -> Markup {
+    let ids = Vec::from_iter(stable.keys().cloned());
+    let ends = visit.admin.offsets(&ids, OffsetSpec::Latest).unwrap_or_default();
+    // Records may have come between the two lookups, so the last stable offsets are taken once more.
+    let has_more = Vec::from_iter(ids.into_iter().filter(
+        |id| matches!((ends.get(id), &stable[id]), (Some(Ok(end)), Ok(stable)) if end > stable),
+    ));
+    let stable = visit.admin.offsets(&has_more, OffsetSpec::Stable).unwrap_or_default();
+    let behind = stable
+        .iter()
+        .filter_map(|(id, stable)| Some(ends[id].as_ref().ok()? - stable.as_ref().ok()?));
+    let behind = behind.filter(|count| *count > 0).fold(0, i64::saturating_add);
+    let text = html! { "They lie behind an open transaction. " code { "ringbolt transaction list" } " names it." };
+    html! { @if behind > 0 { (view::note("warn", &format!("{} cannot be searched yet.", units::plural(behind, "offset")), text)) } }
 }
 
 /// Reads words of the form `PARTITION_OFFSET`.
@@ -176,7 +213,7 @@ fn read(
     deadline: Option<Instant>,
 ) -> Result<Option<Vec<Hit<Markup>>>> {
     let [key, value, format] = ["key", "value", "format"].map(|it| visit.request.field(it));
-    let mut hits = Vec::new();
+    let (key, value, mut hits) = (Needle::new(key), Needle::new(value), Vec::new());
     while !window.is_empty() && (backwards || hits.len() <= RECORDS_MAX) {
         if deadline.is_some_and(|deadline| Instant::now() > deadline) {
             return Ok(None);
@@ -194,17 +231,17 @@ fn read(
         fetched.records.retain(|it| {
             it.offset < window.end
                 && (key.is_empty()
-                    || it.key.as_deref() == Some(key.as_bytes())
+                    || it.key.as_ref().is_some_and(|it| key.is(it, format))
                     || decoder
                         .as_mut()
                         .and_then(|by| json(by.key(it)))
-                        .is_some_and(|it| is_key(&it, key)))
+                        .is_some_and(|it| key.is(it.as_bytes(), format)))
                 && (value.is_empty()
-                    || it.value.as_ref().is_some_and(|it| contains(it, value))
+                    || it.value.as_ref().is_some_and(|it| value.is_in(it, format))
                     || decoder
                         .as_mut()
                         .and_then(|by| json(by.value(it)))
-                        .is_some_and(|it| it.contains(value)))
+                        .is_some_and(|it| value.is_in(it.as_bytes(), format)))
         });
         let hit = |it: &Record| {
             let decoded = decoder.as_mut().map(|by| [by.key(it), by.value(it)]).unwrap_or_default();
@@ -220,16 +257,6 @@ fn read(
         window.start = fetched.next;
     }
     Ok(Some(hits))
-}
-
-/// Searches in place: a lossy copy of hostile bytes is three times as large.
-fn contains(bytes: &[u8], text: &str) -> bool {
-    bytes.utf8_chunks().any(|chunk| chunk.valid().contains(text))
-}
-
-/// Whether a decoded key is the wanted one. A string needs no quotes.
-fn is_key(json: &str, wanted: &str) -> bool {
-    json == wanted || serde_json::from_str::<String>(json).is_ok_and(|it| it == wanted)
 }
 
 fn row(id: &TopicPartition, record: &Record, decoded: [Decoding; 2], wanted: &str) -> Markup {

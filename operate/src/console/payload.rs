@@ -20,14 +20,15 @@ pub fn format(bytes: &[u8], wanted: &str) -> &'static str {
 
 /// The beginning, for one line.
 pub fn line(bytes: &[u8], wanted: &str) -> String {
-    let start = &bytes[..bytes.len().min(LINE_BYTES_MAX)];
-    let line = if format(bytes, wanted) == "hex" { hex(start) } else { text(start) };
+    let format = format(bytes, wanted);
+    let start = beginning(bytes, LINE_BYTES_MAX, format);
+    let line = if format == "hex" { hex(start) } else { text(start) };
     if start.len() < bytes.len() { line + "…" } else { line }
 }
 
 /// Up to [`SHOWN_BYTES_MAX`] in a format that [`format()`] has chosen.
 pub fn whole(bytes: &[u8], format: &str) -> String {
-    let bytes = &bytes[..bytes.len().min(SHOWN_BYTES_MAX)];
+    let bytes = beginning(bytes, SHOWN_BYTES_MAX, format);
     let row = |(at, row): (usize, &[u8])| {
         let letters = row.iter().map(|it| if (32..127).contains(it) { *it as char } else { '.' });
         format!("{:04x}  {:48} {}\n", at * 16, hex(row), String::from_iter(letters))
@@ -37,6 +38,23 @@ pub fn whole(bytes: &[u8], format: &str) -> String {
         "json" => indented(&text(bytes)),
         _ => text(bytes),
     }
+}
+
+/// At most `len` bytes. Text is cut between two characters.
+fn beginning<'b>(bytes: &'b [u8], len: usize, format: &str) -> &'b [u8] {
+    let splits =
+        |end: &usize| format != "hex" && bytes.get(*end).is_some_and(|it| it & 0xc0 == 0x80);
+    // A character has at most four bytes.
+    let end = (len.saturating_sub(3)..=len).rfind(|end| !splits(end)).unwrap_or(len);
+    &bytes[..bytes.len().min(end)]
+}
+
+/// Reads two hex digits for each byte, with any white space.
+pub fn parse_hex(text: &str) -> Option<Vec<u8>> {
+    let compact = String::from_iter(text.split_whitespace());
+    let digit = |byte: &u8| Some(char::from(*byte).to_digit(16)? as u8);
+    let byte = |pair: &[u8]| Some(digit(&pair[0])? * 16 + digit(pair.get(1)?)?);
+    compact.as_bytes().chunks(2).map(byte).collect()
 }
 
 /// Control characters, and those that reorder the text around them.

@@ -6,7 +6,7 @@ use engine::time::Timestamp;
 use maud::html;
 
 use super::view::{self, Page, input, select, textarea};
-use super::{PATIENCE, Visit, write};
+use super::{PATIENCE, Visit, once, payload, write};
 use crate::admin::{Admin, Error, Producer, Result};
 use crate::http::Response;
 use crate::units;
@@ -28,7 +28,8 @@ pub(super) fn form(visit: &mut Visit<'_>) -> Result<Page> {
                 a href=(view::url("/topics/messages", &fields)) { "Partition " (partition) ", offset " (view::count(offset)) }
             }))
         }
-        section { form.fields method="post" action="/topics/produce" {
+        section { form.fields method="post" action="/topics/produce" data-bytes-max=(RECORD_BYTES_MAX) {
+            (once::field())
             (view::hidden(request, &["name"]))
             (input(request, "Key", "key", "null"))
             (input(request, "Partition", "partition", "by the key"))
@@ -43,6 +44,18 @@ pub(super) fn form(visit: &mut Visit<'_>) -> Result<Page> {
 }
 
 pub(super) fn submit(visit: &mut Visit<'_>) -> Result<Response> {
+    let (request, console, principal) = (visit.request, visit.console, visit.principal.clone());
+    let (partition, offset) = console.produced.once(&principal, request, || store(visit))?;
+    let fields = [
+        ("name", request.field("name")),
+        ("in", &partition.to_string()),
+        ("at", &offset.to_string()),
+    ];
+    Ok(write::see_other("/topics/produce", &fields))
+}
+
+/// Checks the form's record, and produces it. Returns its partition and offset.
+fn store(visit: &mut Visit<'_>) -> Result<(i32, i64)> {
     let request = visit.request;
     let partition = view::optional_number(request.field("partition"), "the partition")?;
     let key =
@@ -76,13 +89,7 @@ pub(super) fn submit(visit: &mut Visit<'_>) -> Result<Response> {
         details += &format!(", partition {partition}, offset {offset}");
     }
     write::audit(visit, "record for topic", &outcome, details);
-    let (partition, offset) = outcome?;
-    let fields = [
-        ("name", request.field("name")),
-        ("in", &partition.to_string()),
-        ("at", &offset.to_string()),
-    ];
-    Ok(write::see_other("/topics/produce", &fields))
+    outcome
 }
 
 /// Returns the record's partition and offset.
@@ -107,17 +114,10 @@ fn produce(
 /// The bytes of a field; `None` is null.
 fn decode(text: &str, encoding: &str) -> Result<Option<Vec<u8>>> {
     let compact = String::from_iter(text.split_whitespace());
-    let digit = |byte: &u8| Some(char::from(*byte).to_digit(16)? as u8);
-    let byte = |pair: &[u8]| Some(digit(&pair[0])? * 16 + digit(pair.get(1)?)?);
     let bytes = match encoding {
         // A browser sends each line break of a form as CRLF.
         "" => Ok(text.replace("\r\n", "\n").into_bytes()),
-        "hex" => compact
-            .as_bytes()
-            .chunks(2)
-            .map(byte)
-            .collect::<Option<_>>()
-            .ok_or("write two hex digits for each byte"),
+        "hex" => payload::parse_hex(text).ok_or("write two hex digits for each byte"),
         "base64" => BASE64_STANDARD.decode(&compact).map_err(|_| "it is not Base64"),
         "null" if compact.is_empty() => return Ok(None),
         "null" => Err("a tombstone has none; clear the field"),

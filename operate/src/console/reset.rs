@@ -3,10 +3,13 @@
 use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, note, number};
-use super::{Visit, write};
-use crate::admin::{Error, Reset, ResetTo, Result, TopicPartition, only};
+use super::{Visit, groups, write};
+use crate::admin::{Error, OffsetSpec, Reset, ResetTo, Result, TopicPartition, only};
 use crate::http::Response;
 use crate::units;
+
+/// Stands for the offset of a partition in which the group has none.
+const NO_OFFSET: i64 = -1;
 
 /// The partitions that the audit line names, besides the number of all.
 const AUDITED_PARTITIONS: usize = 32;
@@ -42,8 +45,9 @@ pub(super) fn preview(visit: &mut Visit<'_>) -> Result<Page> {
             button #preview { "Preview" }
         }
         @if !request.field("to").is_empty() {
+            @let may_confirm = members == 0 && visit.console.may_write;
             @match plan(visit, ids.clone()) {
-                Ok(plan) => (planned(visit, &plan, members == 0 && visit.console.may_write)),
+                Ok(plan) => (planned(visit, &plan, may_confirm)),
                 Err(error) => (view::failed("No preview:", &error)),
             }
         }
@@ -66,6 +70,10 @@ fn plan(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Vec<Reset
             )));
         }
     };
+    // A shift needs an offset to start from.
+    if !matches!(to, ResetTo::Shift(_)) {
+        ids = groups::of_topics(visit, ids.iter());
+    }
     ids.retain(|id| {
         ["", &id.topic].contains(&topic) && ["", &id.partition.to_string()].contains(&partition)
     });
@@ -75,8 +83,17 @@ fn plan(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Vec<Reset
     visit.admin.plan_reset(visit.request.field("name"), Some(&ids), to)
 }
 
-fn planned(visit: &Visit<'_>, plan: &[Reset], may_confirm: bool) -> Markup {
-    let change = |it: &Reset| it.from.map_or(0, |from| it.to.saturating_sub(from));
+fn planned(visit: &mut Visit<'_>, plan: &[Reset], may_confirm: bool) -> Markup {
+    let ids = Vec::from_iter(plan.iter().map(|it| it.id.clone()));
+    let starts = visit.admin.offsets(&ids, OffsetSpec::Earliest).unwrap_or_default();
+    // Offsets outside the log have no records to skip or to repeat.
+    let change = |it: &Reset| {
+        let start =
+            starts.get(&it.id).and_then(|start| start.as_ref().ok()).map_or(0, |start| *start);
+        it.from.map_or(0, |from| it.to.saturating_sub(from.max(start).min(it.end)))
+    };
+    let new = Vec::from_iter(plan.iter().filter(|it| it.from.is_none()));
+    let new_records = new.iter().map(|it| it.end - it.to).fold(0, i64::saturating_add);
     let sum = |sign: i64| {
         plan.iter().map(|it| change(it).saturating_mul(sign).max(0)).fold(0, i64::saturating_add)
     };
@@ -85,11 +102,13 @@ fn planned(visit: &Visit<'_>, plan: &[Reset], may_confirm: bool) -> Markup {
         section {
             h2 { "Preview" small { "nothing has changed yet" } }
             form.title method="post" action="/groups/reset" {
-                p { "The group would read " b { (units::plural(sum(-1), "record")) } " again, and skip " b { (count(sum(1))) } "." }
+                p { "The group would read " b { (units::plural(sum(-1), "record")) } " again, and skip " b { (count(sum(1))) } "."
+                    @if !new.is_empty() { " It has no offset yet in " (units::plural(new.len(), "partition")) ", and would read " b { (units::plural(new_records, "record")) } " there." }
+                }
                 @if may_confirm {
                     (view::hidden(visit.request, &["name"]))
                     @for topic in plan.chunk_by(|a, b| a.id.topic == b.id.topic) {
-                        input type="hidden" name="offsets" value={ (topic[0].id.topic) @for it in topic { " " (it.id.partition) "_" (it.to) } };
+                        input type="hidden" name="offsets" value={ (topic[0].id.topic) @for it in topic { " " (it.id.partition) "_" (it.to) "_" (it.from.unwrap_or(NO_OFFSET)) } };
                     }
                     button #confirm .primary { "Reset " (units::plural(plan.len(), "partition")) }
                 }
@@ -108,19 +127,22 @@ fn planned(visit: &Visit<'_>, plan: &[Reset], may_confirm: bool) -> Markup {
     }
 }
 
-/// Each field `offsets` is a topic and then words `PARTITION_OFFSET`.
+/// Each field `offsets` is a topic and then words `PARTITION_TO_FROM`. Nothing is reset unless each offset still is `FROM`.
 pub(super) fn confirm(visit: &mut Visit<'_>) -> Result<Response> {
     let (request, name, mut offsets) = (visit.request, visit.request.field("name"), Vec::new());
-    let before = only(visit.admin.committed(&[name.into()])?)?;
-    let stale =
-        || Error::Invalid("the form does not fit the group; preview the reset again".into());
+    let committed = only(visit.admin.committed(&[name.into()])?)?;
+    let before = |id: &TopicPartition| committed.get(id).copied().unwrap_or(NO_OFFSET);
+    let stale = || {
+        Error::Invalid("nothing was reset, because the offsets have moved since the preview; preview the reset again".into())
+    };
     for (_, field) in request.fields().iter().filter(|it| it.0 == "offsets") {
         let (topic, words) = field.split_once(' ').ok_or_else(stale)?;
         let read = |word: &str| {
-            let (partition, offset) = word.split_once('_')?;
+            let (partition, offsets) = word.split_once('_')?;
+            let (offset, from) = offsets.split_once('_')?;
             let (id, offset) =
                 (TopicPartition::new(topic, partition.parse().ok()?), offset.parse::<i64>().ok()?);
-            (offset >= 0 && before.contains_key(&id)).then_some((id, offset))
+            (offset >= 0 && from.parse() == Ok(before(&id))).then_some((id, offset))
         };
         offsets.extend(words.split(' ').map(read).collect::<Option<Vec<_>>>().ok_or_else(stale)?);
     }
@@ -130,7 +152,7 @@ pub(super) fn confirm(visit: &mut Visit<'_>) -> Result<Response> {
     let moves = offsets
         .iter()
         .take(AUDITED_PARTITIONS)
-        .map(|(id, to)| format!("{id} {}->{to}", before[id]));
+        .map(|(id, to)| format!("{id} {}->{to}", before(id)));
     let partitions = units::plural(offsets.len(), "partition");
     let details = format!("{partitions} ({})", Vec::from_iter(moves).join(", "));
     write::audit(visit, "reset of group", &outcome, details);

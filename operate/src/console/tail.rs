@@ -9,11 +9,11 @@ use maud::{Markup, html};
 
 use super::view::{self, Page, input};
 use super::{Visit, messages};
-use crate::admin::{OffsetSpec, Result, TopicPartition};
+use crate::admin::{OffsetSpec, Result, Topic};
 
 pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     let request = visit.request;
-    let ids = visit.admin.topic(request.field("name"))?.ids();
+    let topic = visit.admin.topic(request.field("name"))?;
     let content = html! {
         form role="search" {
             (view::hidden(request, &["name"]))
@@ -23,20 +23,27 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
             (view::select(request, "Show as", "format", &messages::FORMATS))
             button.primary { "Follow" }
         }
-        (newest(visit, ids).unwrap_or_else(|error| html! { #failure { (view::failed("No tail:", &error)) } }))
+        (newest(visit, &topic).unwrap_or_else(|error| html! { #failure { (view::failed("No tail:", &error)) } }))
     };
     Ok(view::tabbed(request, None, content))
 }
 
-fn newest(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Markup> {
-    let request = visit.request;
+fn newest(visit: &mut Visit<'_>, topic: &Topic) -> Result<Markup> {
+    let (request, mut ids) = (visit.request, topic.ids());
     let (first, last, is_cut) =
         messages::chosen(request.field("partition").trim(), ids.len() as i32)?;
     ids.retain(|id| (first..=last).contains(&id.partition));
-    let mut cursor = messages::parse_cursor(request.field("next"))?;
-    let is_first_page = cursor.is_empty();
+    // The offsets follow the id of the topic that they are of.
+    let (id, offsets) =
+        request.field("next").split_once(':').unwrap_or((&topic.id, request.field("next")));
+    let mut cursor = messages::parse_cursor(offsets)?;
+    let (is_first_page, is_new_topic) = (cursor.is_empty(), id != topic.id);
+    if is_new_topic {
+        cursor.clear();
+    }
     let starts = visit.admin.offsets(&ids, OffsetSpec::Earliest)?;
     let ends = visit.admin.offsets(&ids, OffsetSpec::Stable)?;
+    let undecided = messages::behind_transactions(visit, &ends);
     let mut unread = BTreeMap::new();
     let mut errors = Vec::new();
     for ((id, start), end) in starts.into_iter().zip(ends.into_values()) {
@@ -59,15 +66,17 @@ fn newest(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Markup>
     let skipped = unread.values().map(|range| range.end - range.start).fold(0, i64::saturating_add);
     let next = Vec::from_iter(cursor.iter().map(|(partition, end)| format!("{partition}_{end}")));
     Ok(html! {
-        #live data-next=(view::url_with(request, "next", &next.join(" "))) {
+        #live data-next=(view::url_with(request, "next", &format!("{}:{}", topic.id, next.join(" ")))) {
             @if is_cut { (view::note("idle", &format!("Partitions {first} to {last} only."), "Name another range to follow the others.")) }
             (messages::unreadable(&errors))
+            (undecided)
         }
         section {
             (messages::legend())
             #tail {
                 @for row in &rows { (row) }
                 @if skipped > 0 && !is_first_page { .foot { (crate::units::plural(skipped, "offset")) " skipped; Messages has them." } }
+                @if is_new_topic { .foot { "The topic was created anew. The records below are of the deleted one." } }
             }
             .foot { "New records appear at the top." noscript { "Without JavaScript, reload the page." } }
         }

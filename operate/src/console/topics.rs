@@ -18,12 +18,9 @@ pub(super) fn list(visit: &mut Visit<'_>) -> Result<Page> {
     let (sizes, found) = (snapshot.sizes(), health(&snapshot));
     let worst =
         BTreeMap::from_iter(found.iter().rev().filter_map(|it| Some((it.topic.as_ref()?, it))));
-    let size = |topic: &Topic| {
-        topic.ids().iter().filter_map(|id| sizes.get(id).copied()).reduce(u64::saturating_add)
-    };
     let passes = view::filter(request);
     let all = snapshot.topics.iter().filter(|it| passes(&it.name));
-    let mut all = Vec::from_iter(all.map(|it| (it, size(it), worst.get(&it.name))));
+    let mut all = Vec::from_iter(all.map(|it| (it, sizes.sum(&it.name), worst.get(&it.name))));
     match request.field("sort") {
         "size" => all.sort_by_key(|it| Reverse(it.1)),
         _ => all.sort_by_key(|it| (it.2.is_none(), it.2.map(|it| it.severity), it.0.internal)),
@@ -66,13 +63,14 @@ fn replication(topic: &Topic) -> usize {
 
 pub(super) fn partitions(visit: &mut Visit<'_>) -> Result<Page> {
     let (request, name) = (visit.request, visit.request.field("name"));
-    let mut snapshot = visit.admin.snapshot(Some(name))?;
+    let snapshot = visit.admin.snapshot(Some(name))?;
     let healing = visit.admin.healing(&snapshot.cluster);
     let (sizes, mut found) = (snapshot.sizes(), health(&snapshot));
     let of_replicas = health_with(&snapshot, &healing).into_iter();
     found.extend(of_replicas.filter(|it| it.topic.is_some() && it.broker.is_some()));
     found.sort_by_key(|it| it.severity);
-    let (topic, wanted) = (snapshot.topics.pop().unwrap_or_default(), request.field("q").trim());
+    let (topic, wanted) =
+        (snapshot.topics.last().cloned().unwrap_or_default(), request.field("q").trim());
     let mut all = Vec::from_iter(topic.ids().into_iter().zip(&topic.partitions));
     all.retain(|it| it.0.partition.to_string().starts_with(wanted));
     match request.field("sort") {
@@ -86,7 +84,7 @@ pub(super) fn partitions(visit: &mut Visit<'_>) -> Result<Page> {
     let offset = |of: &Each<TopicPartition, i64>, id| {
         known(of.get(id).and_then(|it| it.clone().ok()).map(count))
     };
-    let largest = sizes.values().copied().max();
+    let largest = sizes.of_topic(name).map(|(bytes, _)| bytes).max();
     let is_tiered =
         visit.console.node.metrics.image().topic(name).is_some_and(|it| is_tiered(&it.overrides));
     let tiers = is_tiered.then_some(healing);
@@ -96,7 +94,7 @@ pub(super) fn partitions(visit: &mut Visit<'_>) -> Result<Page> {
             dl.tiles {
                 (tile("Partitions", "", count(topic.partitions.len())))
                 (tile("Replicas", "", replication(&topic)))
-                (tile("One copy", "", known(largest.map(|_| units::bytes(sizes.values().sum())))))
+                (tile("One copy", "", known(sizes.sum(name).map(units::bytes))))
             }
             (overview::tiers(tiers.and_then(|all| TierBytes::sum(&all, Some(name)))))
             (consumers::traffic(visit, &topic))
@@ -114,7 +112,7 @@ pub(super) fn partitions(visit: &mut Visit<'_>) -> Result<Page> {
                         } }
                         td.n.wide { (offset(&starts, id)) }
                         td.n.wide { (offset(&ends, id)) }
-                        @let size = sizes.get(id).copied();
+                        @let size = sizes.get(id);
                         td { (charts::meter(size.unwrap_or(0), largest.unwrap_or(0), "wide")) (known(size.map(units::bytes))) }
                     } }
                 }))

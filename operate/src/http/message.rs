@@ -26,11 +26,14 @@ pub fn check_method(method: &str) -> Result<(), Response> {
 }
 
 pub fn check_body_length(target: &str, bytes: usize) -> Result<(), Response> {
-    let max = if target == "/topics/produce" { RECORD_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
-    match bytes <= max {
-        true => Ok(()),
-        false => Err(Response::text(413, "the form is too large; use the command line")),
-    }
+    let (max, why) = match target {
+        "/topics/produce" => (
+            RECORD_BODY_BYTES_MAX,
+            "the record is too large for this form, and was not stored; use ringbolt produce",
+        ),
+        _ => (BODY_BYTES_MAX, "the form is too large; use the command line"),
+    };
+    if bytes <= max { Ok(()) } else { Err(Response::text(413, why)) }
 }
 
 /// A whole request.

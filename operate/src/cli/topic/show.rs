@@ -24,11 +24,10 @@ pub(super) fn outline(topic: &Topic) -> String {
 pub(super) fn all(connection: &Connection, admin: &mut Admin, internal: bool) -> Outcome {
     let snapshot = progress("Asking the brokers", |_| admin.snapshot(None))?;
     let (sizes, found) = (snapshot.sizes(), health(&snapshot));
-    let healing = progress("Asking the brokers", |_| admin.healing(&snapshot.cluster));
+    let healing = progress("Asking the brokers", |_| admin.counters(&snapshot.cluster));
     let (mut values, mut rows) = (Vec::new(), Vec::new());
     for topic in snapshot.topics.iter().filter(|topic| internal || !topic.internal) {
-        let size =
-            topic.ids().iter().filter_map(|id| sizes.get(id).copied()).reduce(u64::saturating_add);
+        let size = sizes.sum(&topic.name);
         let problems = Vec::from_iter(
             found.iter().filter(|it| it.topic.as_ref() == Some(&topic.name)).map(|it| it.kind),
         );
@@ -94,7 +93,7 @@ pub(super) fn one(connection: &Connection, admin: &mut Admin, name: &str) -> Out
     let (mut values, mut rows) = (Vec::new(), Vec::new());
     for (id, partition) in ids.iter().zip(&topic.partitions) {
         let [start, end] = [&starts, &ends].map(|offsets| offsets.get(id)?.as_ref().ok());
-        let size = sizes.get(id).copied();
+        let size = sizes.get(id);
         let problems = Vec::from_iter(
             found.iter().filter(|it| it.partitions.contains(&id.partition)).map(|it| it.kind),
         );
@@ -117,7 +116,7 @@ pub(super) fn one(connection: &Connection, admin: &mut Admin, name: &str) -> Out
             list(problems.into_iter().chain(moving)),
         ]);
     }
-    let size = sizes.into_values().reduce(u64::saturating_add);
+    let size = sizes.sum(&topic.name);
     let mut text = vec![
         format!(
             "Topic {}{}.",
