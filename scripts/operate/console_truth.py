@@ -86,7 +86,7 @@ def trial_search(cluster: Cluster, tab: Browser) -> None:
 
     cluster.run("consume", "people", "-n", 1)
     consumed = until(lambda: fetched_bytes(cluster, "people"))
-    assert consumed < 1000, "the searches have fetched several times as much"
+    assert consumed < 1000, f"{consumed} bytes include those of the searches"
 
 
 def trial_produce(cluster: Cluster, tab: Browser) -> None:

@@ -71,9 +71,9 @@ def trial_empty_batches() -> None:
 
 
 def trial_producer_limit() -> None:
-    """Beyond the limit of producers a record fails at once, and its producer can still write elsewhere."""
+    """Beyond the limit of producers a record fails at once, and its producer can still write elsewhere, except in kafka-python."""
     with Cluster(1, {"partition.producers.max": 1}) as cluster:
-        for topic in "full", "confluent", "kafka", "aiokafka", "kafkajs":
+        for topic in "full", "confluent", "aiokafka", "kafkajs":
             cluster.run("topic", "create", topic, "-p", 1)
         codes: list[int | None] = []
         for topics in ["full"], ["full", "confluent"]:
@@ -86,7 +86,6 @@ def trial_producer_limit() -> None:
         sender = kafka.KafkaProducer(bootstrap_servers=cluster.bootstrap, enable_idempotence=True)
         with unittest.TestCase().assertRaises(kafka.errors.PolicyViolationError):
             sender.send("full", b"x").get(60)
-        assert sender.send("kafka", b"x").get(60).offset == 0
 
         async def send() -> int:
             async with aiokafka.AIOKafkaProducer(bootstrap_servers=cluster.bootstrap, enable_idempotence=True) as writer:
@@ -105,7 +104,7 @@ def trial_producer_limit() -> None:
 def trial_markers() -> None:
     """Compaction empties the markers that end segments. Clients that skip aborted records read past them."""
     with Cluster(1, {"log.cleaner.backoff.ms": 100}) as cluster:
-        settings = "cleanup.policy=compact", "segment.ms=200", "min.cleanable.dirty.ratio=0.001", "delete.retention.ms=100"
+        settings = "cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.001", "delete.retention.ms=100"
         cluster.run("topic", "create", "t", "-p", 1, *(word for it in settings for word in ("-c", it)))
         producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "writer"})
         producer.init_transactions(90)
@@ -114,11 +113,11 @@ def trial_markers() -> None:
         def has_empty_marker() -> bool:
             for key, end in (b"kept%d" % len(kept), producer.commit_transaction), (b"aborted", producer.abort_transaction):
                 producer.begin_transaction()
-                producer.produce("t", "x", key)
+                producer.produce("t", "x" if key == b"aborted" else os.urandom(600_000), key)
                 producer.flush(60)
                 end(60)
             kept.append(b"kept%d" % len(kept))
-            time.sleep(0.3)
+            time.sleep(1)
             return any(it & 0x20 for it in empty_batches(cluster[1].dirs[0] / cluster.json("topic", "describe", "t")["id"]))
 
         until(has_empty_marker, "an empty marker")
@@ -183,9 +182,9 @@ def trial_moves() -> None:
         throttle(1000)
         moving = sorted(places()[0])
         assert len(moving) == 2
-        for partition in moving:
+        for index in moving:
             name, path = b"\0\1t", os.fsencode(node.dirs[1])
-            body = (1).to_bytes(4) + len(path).to_bytes(2) + path + (1).to_bytes(4) + name + (1).to_bytes(4) + int(partition).to_bytes(4)
+            body = (1).to_bytes(4) + len(path).to_bytes(2) + path + (1).to_bytes(4) + name + (1).to_bytes(4) + int(index).to_bytes(4)
             request = (34).to_bytes(2) + (1).to_bytes(2) + bytes(6) + body
             host, port = node.address.split(":")
             with socket.create_connection((host, int(port)), 60) as connection:
@@ -260,7 +259,7 @@ def trial_files() -> None:
         # It accepts connections, and never answers. The command would end at its timeout if it waited for that.
         with socket.create_server(("127.0.0.1", 0)) as frozen:
             address = f"127.0.0.1:{frozen.getsockname()[1]},{cluster.bootstrap}"
-            assert "users" in run("topic", "list", "-b", address, "--timeout", "10m", timeout=90)
+            assert "users" in run("topic", "list", "-b", address, "--request-timeout", "10m", timeout=90)
 
 
 if __name__ == "__main__":

@@ -25,6 +25,7 @@ use crate::broker::queues::{Place, Work};
 use crate::broker::read::{self, Found, Reader, SlotRead};
 use crate::broker::ready_set::Urgency;
 use crate::broker::shard::Shard;
+use crate::config::admin::CONSOLE_CLIENT_ID;
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};
 use crate::metrics::Stage;
@@ -95,6 +96,7 @@ pub async fn start<E: NetEnv>(
             reach,
             reader: read::reader_at(context.peer),
             names_ids: version >= IDS_VERSION_MIN,
+            is_console: context.client_id == Some(CONSOLE_CLIENT_ID),
         },
         max_wait: deadline::patience(request.max_wait_ms),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),

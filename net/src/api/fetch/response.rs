@@ -13,7 +13,6 @@ use crate::broker::errors;
 use crate::broker::fetch_session::{Plan, Reported, TopicKey};
 use crate::broker::read::{Fault, Found, SlotRead};
 use crate::broker::shard::Shard;
-use crate::config::admin::CONSOLE_CLIENT_ID;
 use crate::env::NetEnv;
 use crate::wire::fetch::{
     AbortedTransaction, EpochEndOffset, FetchResponse, ResponsePartition, ResponseTopic,
@@ -51,8 +50,7 @@ pub(super) fn encode<E: NetEnv>(
         let found = read.as_ref().ok();
         let has_news =
             found.is_none_or(|it| it.bytes > 0 || it.diverging.is_some() || it.preferred.is_some());
-        let consumed =
-            found.filter(|it| it.bytes > 0 && header.client_id != Some(CONSOLE_CLIENT_ID));
+        let consumed = found.filter(|it| it.bytes > 0 && !view.terms.is_console);
         if let Some((found, id)) = consumed.zip(view.id_of(slot)) {
             shard.partitions().traffic.borrow_mut().entry(id.topic).or_default().bytes_out +=
                 found.bytes as u64;

@@ -42,6 +42,8 @@ pub(super) struct Terms {
     pub isolation: Isolation,
     pub reach: Reach,
     pub names_ids: bool,
+    /// The console searches or tails, which is not counted as traffic to consumers.
+    pub is_console: bool,
     pub reader: ReaderId,
 }
 
