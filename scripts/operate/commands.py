@@ -57,7 +57,7 @@ def trial_stores() -> None:
     cluster, port = Cluster(), free_port()
     node, first, second = cluster[1], cluster.home / "first.pem", FIXTURES / "keytool.p12"
     shutil.copy(FIXTURES / "node.pem", first)
-    node.settings["listeners"] += f",SSL://127.0.0.1:{port}"
+    node.settings["listeners"] += f",SSL://localhost:{port}"
     node.settings |= {"ssl.keystore.location": first, "ssl.dynamic.allowed.files": f"{second},/absent"}
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE

@@ -200,6 +200,43 @@ def trial_moves() -> None:
         assert len(cluster.run("consume", "t")) == 400 * 100_000
 
 
+def trial_lost_page() -> None:
+    """Uploads go on while the log's start lies in a lost page of the manifest, and behind it."""
+    cluster = Cluster(1, {"remote.log.storage.system.enable": "true", "remote.log.upload.interval.ms": 1, "remote.log.manager.task.interval.ms": 100})
+    node, bucket = cluster[1], cluster.home / "bucket"
+    bucket.mkdir()
+    node.settings["rsm.config.storage.root"] = bucket
+    with cluster:
+        cluster.run("topic", "create", "t", "-p", 1, "-c", "remote.storage.enable=true")
+        producer, offsets = Producer({"bootstrap.servers": cluster.bootstrap, "linger.ms": 0}), []
+
+        def write() -> None:
+            producer.produce("t", "x", on_delivery=lambda _, record: offsets.append(record.offset()))
+            producer.flush(60)
+
+        def bases(kind: str) -> list[int]:
+            return sorted(int(it.name.split("-")[0]) for it in bucket.rglob(f"*.{kind}"))
+
+        deadline = time.monotonic() + 120
+        while len(set(bases("page"))) < 2:
+            assert time.monotonic() < deadline, bases("log")
+            write()
+        node.stop()
+        for page in bucket.rglob("*.page"):
+            if int(page.name.split("-")[0]) == 0:
+                page.unlink()
+        node.start()
+        second = bases("page")[0]
+        for start in second // 2, second + 1:
+            cluster.run("topic", "trim", "t", "-p", 0, "--to-offset", start, "--yes")
+            for _ in range(3):
+                write()
+                until(lambda: bases("log")[-1] == offsets[-1], "the upload")
+                until(lambda: cluster.json("cluster", "status")["tiers"]["waiting_bytes"] == 0, "its commit")
+        until(lambda: bases("log")[0] >= second, "the deletion of the lost page's objects")
+        assert cluster.run("consume", "t") == "x\n" * (offsets[-1] - second)
+
+
 def trial_certificate() -> None:
     cluster = Cluster()
     node, key, port = cluster[1], cluster.home / "node.pem", free_port()
@@ -263,6 +300,6 @@ def trial_files() -> None:
 
 
 if __name__ == "__main__":
-    for trial in sys.argv[1:] or ["files", "certificate", "moves", "markers", "empty_batches", "producer_limit", "unsettled"]:
+    for trial in sys.argv[1:] or ["files", "certificate", "moves", "lost_page", "markers", "empty_batches", "producer_limit", "unsettled"]:
         globals()[f"trial_{trial}"]()
         print("ok", trial, flush=True)

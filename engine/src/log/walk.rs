@@ -33,7 +33,7 @@ const SEARCH_BYTES: usize = 64 << 10;
 /// The first read of a walk that goes on for long, in bytes.
 const SCAN_FIRST_BYTES: usize = 64 << 10;
 
-/// What the reader of a walk expects.
+/// The expectations of a walk's reader.
 #[derive(Clone, Copy)]
 pub(super) struct Access {
     /// The length of the first read.

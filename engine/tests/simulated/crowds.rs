@@ -18,7 +18,7 @@ use crate::descriptors::{append, open, start};
 
 const LOGS: i32 = 48;
 
-/// What each log has promised: `Some(false)` its files, `Some(true)` also its checkpoint.
+/// Each log's promise: `Some(false)` its files, `Some(true)` also its checkpoint.
 type Promised = Rc<RefCell<Vec<Option<bool>>>>;
 
 /// Creates all logs side by side. Each takes a record, and writes a checkpoint.

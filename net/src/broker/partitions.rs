@@ -447,7 +447,6 @@ impl<E: NetEnv> Partitions<E> {
                 }
                 // The partition missed the images that arrived meanwhile.
                 self.apply_role(id, &partition).await;
-                Box::pin(moves::resume(self, id)).await;
             }
             Err(why) => {
                 if defect.is_some() {

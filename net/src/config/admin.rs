@@ -10,7 +10,7 @@ use super::{BrokerConfig, Shown};
 
 /// The name of an admin listener with TLS among the listeners, as in `listener.name.https.ssl.*`.
 pub const HTTPS_LISTENER: &str = "HTTPS";
-/// The client id of the console. What it reads does not count as consumed.
+/// The client id of the console. Its reads do not count as consumed.
 pub const CONSOLE_CLIENT_ID: &str = "ringbolt-console";
 
 /// `admin.*` and `metrics.*`.

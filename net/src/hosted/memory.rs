@@ -62,8 +62,7 @@ pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
         shard.hit(Limit::CoordinatorState, tenant);
     }
     taken.map_err(|full| match full {
-        // Clients give up at this code, so members and open transactions never get it.
-        Full::ByCount if !is_stale && payer.is_some() => ErrorCode::PolicyViolation,
+        Full::ByCount if !is_stale => ErrorCode::PolicyViolation,
         _ => ErrorCode::CoordinatorLoadInProgress,
     })
 }

@@ -107,6 +107,15 @@ impl Archive {
 
     /// Sweeps by the seal that was the newest a task interval ago.
     pub(super) async fn sweep(&self, job: &Job, leading: &mut Leading) -> Result<(), Fault> {
+        let swept = self.sweep_if_due(job, leading).await;
+        // A newer seal may do without the bad object.
+        if swept.as_ref().is_err_and(|fault| fault.cause.is_of_object()) {
+            leading.sweeping.next = None;
+        }
+        swept
+    }
+
+    async fn sweep_if_due(&self, job: &Job, leading: &mut Leading) -> Result<(), Fault> {
         let (state, interval) = (&mut leading.sweeping, self.host.settings().task_interval);
         let is_due = |at: Instant| at <= self.host.now() && self.remote.may_delete();
         if let Some((sealed, _)) = state.next.clone().filter(|(_, at)| is_due(*at)) {

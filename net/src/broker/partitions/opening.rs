@@ -9,7 +9,7 @@ use engine::ids::TopicPartition;
 use futures_lite::future;
 
 use crate::broker::concurrency::bounded;
-use crate::broker::partitions::Partitions;
+use crate::broker::partitions::{Partitions, moves};
 use crate::env::NetEnv;
 
 /// Partitions that a shard opens concurrently. They wait for the device, and their
@@ -57,9 +57,9 @@ pub async fn open_own<E: NetEnv>(partitions: Rc<Partitions<E>>) {
 
 /// Opens one partition. A failure is logged where it occurs, and returned to later requests.
 async fn open_one<E: NetEnv>(partitions: Rc<Partitions<E>>, id: TopicPartition) {
-    if partitions.open(id).await.is_ok() {
-        // A request may be opening it.
-        let _ = partitions.get(id).await;
+    // A request may be opening it.
+    if partitions.open(id).await.is_ok() && partitions.get(id).await.is_ok() {
+        Box::pin(moves::resume(&partitions, id)).await;
     }
     // Not if it found the device full.
     if partitions.is_settled(id) {

@@ -42,7 +42,11 @@ pub fn read_batches(
         let records = batch.records(&mut scratch, 1 << 20).expect("checked when it was appended");
         for (offset, record) in (base..).zip(records) {
             let record = record.expect("checked when it was appended");
-            let tag = record.value.and_then(Tag::read).expect("made by a producer of the test");
+            let Some(tag) = record.value.and_then(Tag::read) else {
+                let how =
+                    format!("{place:?} has a record at {offset} that is of no permitted producer");
+                return Err(Broken(Invariant::IntruderIsDenied, how).into());
+            };
             each(offset, tag, producer.take());
         }
         next = Some(end);
