@@ -21,6 +21,8 @@ use crate::wire::{ErrorCode, Outgoing, Records, RequestHeader, encode_response};
 
 /// First version whose response names the current leader (KIP-951).
 const LEADERS_VERSION_MIN: i16 = 16;
+/// First version whose clients know OFFSET_NOT_AVAILABLE in a Fetch (KIP-392).
+const UNSETTLED_VERSION_MIN: i16 = 11;
 /// Clients that send an older version do not know KAFKA_STORAGE_ERROR, and give up at it.
 const STORAGE_ERROR_VERSION_MIN: i16 = 6;
 
@@ -41,9 +43,15 @@ pub(super) fn encode<E: NetEnv>(
     // Consecutive partitions of one topic: its number in the view, and where they end.
     let mut runs = SmallVec::<[(u32, usize); 2]>::new();
     let (mut reads, mut key) = (reads.iter_mut().peekable(), None);
+    let unsettled = match header.version {
+        UNSETTLED_VERSION_MIN.. => ErrorCode::OffsetNotAvailable,
+        _ => ErrorCode::NotLeaderOrFollower,
+    };
     for (at, slot) in view.listed() {
         let mut nothing = Found::default();
         let read = match reads.next_if(|read| read.slot == at) {
+            // The high watermark would tell the client that the partition ends here.
+            Some(read) if read.part.is_unsettled() => Err(unsettled),
             Some(read) => read.part.read.as_mut().map_err(|fault| code_of(fault)),
             None => slot.error().map_or(Ok(&mut nothing), Err),
         };

@@ -349,12 +349,8 @@ impl<E: NetEnv> View<E> {
         self.due.drain(..).for_each(|at| slots[at as usize].is_due = false);
         for SlotRead { slot, spec, part, .. } in reads {
             let ReadPart { high_watermark, last_stable, log_start, .. } = *part;
-            let (high_watermark, last_stable) =
-                part.unsettled_end().map_or((high_watermark, last_stable), |end| (end, end));
-            let is_served = part
-                .read
-                .as_ref()
-                .is_ok_and(|it| it.preferred.is_none() && it.unsettled_end.is_none());
+            let is_served =
+                part.read.as_ref().is_ok_and(|it| it.preferred.is_none() && !it.is_unsettled);
             let end = Some(part.end(spec.isolation)).filter(|end| is_served && *end >= log_start);
             let leader_epoch = spec.leader_epoch;
             slots[*slot as usize].seen =

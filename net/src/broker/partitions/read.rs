@@ -126,9 +126,8 @@ pub struct Found {
     pub preferred: Option<BrokerId>,
     /// The batches are on their way from the bucket. There are none then, and no further read would find any.
     pub is_pending: bool,
-    /// There are none, but the leader does not know yet whether its log has further committed ones (KIP-207). This is the
-    /// end of that log. The client gets it for the high watermark, which would tell it that the partition ends here.
-    pub unsettled_end: Option<Offset>,
+    /// There are none, but the leader does not know yet whether its log has further committed ones (KIP-207).
+    pub is_unsettled: bool,
 }
 
 /// Why nothing was read.
@@ -527,7 +526,7 @@ impl ReadPart {
         if spec.from >= part.end(spec.isolation)
             && let Ok(found @ Found { diverging: None, preferred: None, .. }) = &mut part.read
         {
-            found.unsettled_end = (!partition.is_settled()).then(|| partition.log().end());
+            found.is_unsettled = !partition.is_settled();
         }
         part
     }
@@ -553,9 +552,9 @@ impl ReadPart {
         }
     }
 
-    /// See [`Found::unsettled_end`].
-    pub(crate) fn unsettled_end(&self) -> Option<Offset> {
-        self.read.as_ref().ok()?.unsettled_end
+    /// See [`Found::is_unsettled`].
+    pub(crate) fn is_unsettled(&self) -> bool {
+        self.read.as_ref().is_ok_and(|found| found.is_unsettled)
     }
 
     /// The length of its batches.
