@@ -21,7 +21,7 @@ from pathlib import Path
 
 import aiokafka
 import kafka
-from confluent_kafka import KafkaError, Producer
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from nodes import Cluster, free_port, kinds, run, until
 
 INSTALL = Path(__file__).resolve().parents[1] / "clients/install"
@@ -135,6 +135,33 @@ def trial_markers() -> None:
         cluster.run("produce", "t", "-K", ":", input="last:y\n")
         done = run_node(KAFKAJS_READS, cluster.bootstrap, "t")
         assert done.returncode == 7, done
+
+
+def trial_unsettled() -> None:
+    """A new leader cannot tell the end of `strict`. KafkaJS reads `well` beside it, and librdkafka reports no end."""
+    with Cluster(3, {"offsets.topic.num.partitions": 1}) as cluster:
+        for topic, least in ("strict", 3), ("well", 2):
+            cluster.run("topic", "create", topic, "-p", 1, "-c", f"min.insync.replicas={least}")
+            cluster.run("cluster", "move", topic, 0, "--to", "1,2,3", "--yes", "--fill-max", 100)
+            cluster.run("produce", topic, input="x\n" * 20)
+        for node in cluster:
+            node.process.send_signal(signal.SIGSTOP)
+        for node in cluster:
+            node.kill()
+        for node in cluster[1], cluster[2]:
+            node.start(wait=False)
+        for node in cluster[1], cluster[2]:
+            node.wait()
+        until(lambda: cluster.run("produce", "well", input="y\n") == "", "a write")
+        until(lambda: cluster.json("topic", "describe", "strict")["partitions"][0]["leader"] in (1, 2), "a leader")
+        cluster.run("cluster", "elect", code=None)
+        consumer = Consumer({"bootstrap.servers": cluster[1].address, "group.id": "none", "enable.auto.commit": False, "enable.partition.eof": True})
+        consumer.assign([TopicPartition("strict", 0, 0)])
+        ends = [it.offset() for it in consumer.consume(100, 3) if it.error() and it.error().code() == KafkaError._PARTITION_EOF]
+        consumer.close()
+        assert ends in ([], [20]), ends
+        done = run_node(KAFKAJS_READS, cluster[1].address, "strict", "well")
+        assert done.returncode == 7 and "high watermark" not in done.stdout + done.stderr, done
 
 
 def trial_moves() -> None:
@@ -273,6 +300,6 @@ def trial_files() -> None:
 
 
 if __name__ == "__main__":
-    for trial in sys.argv[1:] or ["files", "certificate", "moves", "lost_page", "markers", "empty_batches", "producer_limit"]:
+    for trial in sys.argv[1:] or ["files", "certificate", "moves", "lost_page", "markers", "empty_batches", "producer_limit", "unsettled"]:
         globals()[f"trial_{trial}"]()
         print("ok", trial, flush=True)

@@ -341,7 +341,7 @@ impl<E: NetEnv> Fetcher<E> {
             Some(Records::Here(bytes)) => bytes,
             _ => &[],
         };
-        match part.error_code {
+        match part.outcome() {
             ErrorCode::None => {
                 let (start, end) = (offset(part.log_start_offset), offset(part.high_watermark));
                 return Some(Fetched { start, end, bytes, asked_at });

@@ -143,9 +143,9 @@ message! {
         partition_index: i32,
         /// Why nothing was read, if so.
         error_code: ErrorCode,
-        /// Exclusive end of the committed records.
+        /// Exclusive end of the committed records; -1 with an error, or while the leader does not know it.
         high_watermark: i64,
-        /// Exclusive end of what has no open transaction; -1 with an error.
+        /// Exclusive end of what has no open transaction; -1 if the high watermark is.
         last_stable_offset: i64 = -1,
         /// First readable offset.
         log_start_offset: i64 [5..] = -1,
@@ -191,5 +191,15 @@ message! {
         producer_id: i64,
         /// Its first offset.
         first_offset: i64,
+    }
+}
+
+impl ResponsePartition<'_> {
+    /// The error as a consumer should see it: a leader that cannot tell the partition's end yet has not answered.
+    pub fn outcome(&self) -> ErrorCode {
+        match self.error_code {
+            ErrorCode::None if self.high_watermark < 0 => ErrorCode::OffsetNotAvailable,
+            code => code,
+        }
     }
 }

@@ -126,7 +126,7 @@ pub(super) fn decode(
     let unreadable =
         "the broker cannot read these records from its disk, or from the bucket of a tiered topic";
     let is_unreadable = partition.error_code == net::wire::ErrorCode::KafkaStorageError;
-    check_leader(partition.error_code, is_unreadable.then_some(unreadable))?;
+    check_leader(partition.outcome(), is_unreadable.then_some(unreadable))?;
     let end = if options.read_committed {
         partition.last_stable_offset
     } else {

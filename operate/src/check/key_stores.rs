@@ -7,8 +7,10 @@ use super::{Finding, Level, Section};
 /// `None` if no listener has TLS.
 pub fn examine(config: &BrokerConfig) -> Option<Section> {
     // Dynamic settings may have replaced the files that the configuration names.
-    let level =
-        if net::process::has_dynamic_stores(config) { Level::Warning } else { Level::Danger };
+    let (level, unless) = match net::process::has_dynamic_stores(config) {
+        true => (Level::Warning, ", unless its dynamic settings name other stores"),
+        false => (Level::Danger, ""),
+    };
     let listeners = config.security.listeners.iter();
     let findings = listeners.filter_map(|(name, inbound)| {
         let tls = inbound.tls.as_ref()?;
@@ -19,7 +21,7 @@ pub fn examine(config: &BrokerConfig) -> Option<Section> {
             Err(why) => Finding::new(
                 "key store",
                 level,
-                format!("The listener {name} cannot start: {why}."),
+                format!("The listener {name} cannot start{unless}: {why}."),
             )
             .remedy("Put the file in place, and let the node's user read it."),
         })

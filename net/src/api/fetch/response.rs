@@ -21,8 +21,6 @@ use crate::wire::{ErrorCode, Outgoing, Records, RequestHeader, encode_response};
 
 /// First version whose response names the current leader (KIP-951).
 const LEADERS_VERSION_MIN: i16 = 16;
-/// First version whose clients know OFFSET_NOT_AVAILABLE in a Fetch (KIP-392).
-const UNSETTLED_VERSION_MIN: i16 = 11;
 /// Clients that send an older version do not know KAFKA_STORAGE_ERROR, and give up at it.
 const STORAGE_ERROR_VERSION_MIN: i16 = 6;
 
@@ -43,15 +41,9 @@ pub(super) fn encode<E: NetEnv>(
     // Consecutive partitions of one topic: its number in the view, and where they end.
     let mut runs = SmallVec::<[(u32, usize); 2]>::new();
     let (mut reads, mut key) = (reads.iter_mut().peekable(), None);
-    let unsettled = match header.version {
-        UNSETTLED_VERSION_MIN.. => ErrorCode::OffsetNotAvailable,
-        _ => ErrorCode::NotLeaderOrFollower,
-    };
     for (at, slot) in view.listed() {
         let mut nothing = Found::default();
         let read = match reads.next_if(|read| read.slot == at) {
-            // The high watermark would tell the client that the partition ends here.
-            Some(read) if read.part.is_unsettled() => Err(unsettled),
             Some(read) => read.part.read.as_mut().map_err(|fault| code_of(fault)),
             None => slot.error().map_or(Ok(&mut nothing), Err),
         };
@@ -141,8 +133,12 @@ fn response_of(
         Err(error_code) => return ResponsePartition { error_code, ..response },
     };
     let Seen { high_watermark, last_stable, log_start, .. } = slot.seen;
-    response.high_watermark = high_watermark.to_wire();
-    response.last_stable_offset = last_stable.to_wire();
+    // An unsettled high watermark would tell the client that the partition ends here. An error would make KafkaJS drop the
+    // whole response. So both offsets stay -1, which clients take for unknown.
+    if !found.is_unsettled {
+        response.high_watermark = high_watermark.to_wire();
+        response.last_stable_offset = last_stable.to_wire();
+    }
     response.log_start_offset = log_start.to_wire();
     response.preferred_read_replica = found.preferred.map_or(-1, |id| id.0);
     if let Some((epoch, end)) = found.diverging {

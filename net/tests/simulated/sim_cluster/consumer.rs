@@ -103,7 +103,7 @@ pub async fn fetch(
     let response: FetchResponse<'_> = answer.read()?;
     let part = response.topics.first().and_then(|topic| topic.partitions.first());
     let Some(part) = part else { return gone("nothing was answered") };
-    match part.error_code {
+    match part.outcome() {
         ErrorCode::None => {}
         ErrorCode::OffsetOutOfRange => {
             let how = format!("{place:?} does not reach {from} in epoch {epoch}, which was read");

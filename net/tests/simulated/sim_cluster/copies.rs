@@ -142,8 +142,8 @@ async fn read_committed(member: &ClusterClient, partition: i32, seen: &mut Seen)
         let response: FetchResponse<'_> = answer.read()?;
         let part = response.topics.first().and_then(|topic| topic.partitions.first());
         let Some(part) = part else { return gone("nothing was answered") };
-        if part.error_code != ErrorCode::None {
-            return gone(format!("the copy: {}", part.error_code));
+        if part.outcome() != ErrorCode::None {
+            return gone(format!("the copy: {}", part.outcome()));
         }
         (seen.stable, seen.watermark) =
             (part.last_stable_offset as u64, part.high_watermark as u64);

@@ -114,7 +114,7 @@ impl Line {
         if part.error_code == ErrorCode::OffsetOutOfRange {
             return wrong(Invariant::SameAnswer, format!("{topic} lacks offset {fetch_offset}"));
         }
-        check("Fetch", part.error_code)?;
+        check("Fetch", part.outcome())?;
         let bytes = part.records.map_or(&[][..], |it| it.bytes()).to_vec();
         if !batches(&bytes).all(|it| it.is_ok_and(|it| it.verify_crc())) {
             return wrong(

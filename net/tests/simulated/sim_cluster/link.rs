@@ -392,7 +392,7 @@ async fn read(cluster: &ClusterClient, topic: &str) -> Come<Vec<u8>> {
         let response: fetch::FetchResponse<'_> = answer.read()?;
         let part =
             response.topics.first().and_then(|it| it.partitions.first()).expect("it was asked");
-        check("Fetch", part.error_code)?;
+        check("Fetch", part.outcome())?;
         if next.unwrap_or(0) >= part.high_watermark {
             return Ok(all);
         }

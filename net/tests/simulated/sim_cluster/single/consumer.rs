@@ -174,7 +174,7 @@ impl Consuming {
     ) -> Come<Option<String>> {
         let oracle = &self.client.oracle;
         let from = request.positions[&place];
-        match part.error_code {
+        match part.outcome() {
             ErrorCode::None => {}
             ErrorCode::OffsetOutOfRange
                 if oracle.may_be_short_of(place, request.asked, from)
