@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -37,7 +36,7 @@ pub mod listeners;
 pub mod log;
 pub mod loggers;
 pub mod names;
-pub(crate) mod placement;
+pub mod placement;
 pub mod properties;
 mod providers;
 pub mod settings;
@@ -53,6 +52,7 @@ mod unused;
 mod variables;
 
 pub(crate) use images::IMAGE_DEFAULT;
+pub use shards::ShardCount;
 pub use variables::variable_name;
 
 use cluster::ClusterConfig;
@@ -73,6 +73,12 @@ pub struct BrokerConfig {
     pub listeners: Vec<Listener>,
     /// How clients reach each listener; a port of 0 stands for the one that was bound.
     pub advertised: Vec<Endpoint>,
+    /// `controller.listener.names`.
+    pub controller_listener_names: Vec<String>,
+    /// Those of `listeners` that have such a name. See [`listeners::of_controller`].
+    pub controller_listeners: Vec<Listener>,
+    /// The console's schema registry.
+    pub registry: admin::RegistryConfig,
     /// Metrics, health checks and the console.
     pub admin: admin::AdminConfig,
     /// The balancer, as of the start.
@@ -95,8 +101,18 @@ pub struct BrokerConfig {
     pub metadata_dir: Option<PathBuf>,
     /// Compaction, as of the start.
     pub cleaner: behaviour::CleanerConfig,
-    /// How many shards; `None`: by the listeners ([`crate::process::shards::count`]).
-    pub shards: Option<NonZeroUsize>,
+    /// How many shards it starts.
+    pub shards: ShardCount,
+    /// Their processors, and how partitions are spread over them.
+    pub placement: placement::PlacementConfig,
+    /// Their cache, journal and way of writing.
+    pub store: store::StoreConfig,
+    /// Stalled disks, elections after a crash, and the scrubber.
+    pub healing: healing::HealingConfig,
+    /// Tiered storage, without the bucket's place and keys.
+    pub tiering: self::tiering::TieringConfig,
+    /// Whether it has a bucket, whose buffers take a part of the cache's memory.
+    pub has_bucket: bool,
     /// The event loop of the shards.
     pub runtime: Runtime,
     /// Whether epoll serves where io_uring is unavailable.
@@ -162,6 +178,9 @@ impl Default for BrokerConfig {
             prefers_rack: false,
             listeners: vec![Listener { name, host, port }],
             advertised: vec![Endpoint { listener, host: advertised_host, port: advertised_port }],
+            controller_listener_names: Vec::new(),
+            controller_listeners: Vec::new(),
+            registry: Default::default(),
             admin: Default::default(),
             balance: Default::default(),
             cluster: None,
@@ -173,7 +192,12 @@ impl Default for BrokerConfig {
             more_dirs: Vec::new(),
             metadata_dir: None,
             cleaner: Default::default(),
-            shards: None,
+            shards: ShardCount::Auto,
+            placement: Default::default(),
+            store: Default::default(),
+            healing: Default::default(),
+            tiering: Default::default(),
+            has_bucket: false,
             runtime: Runtime::Uring,
             may_fall_back: true,
             pins_shards: true,
@@ -518,7 +542,8 @@ impl Layers {
         let trust = self.finish_trust(&mut config);
         config.log = log::resolve(&self.given, &mut self.problems);
         self.finish_dirs(&mut config);
-        let bucket = self.finish_bucket();
+        let bucket = self.finish_bucket(&config.tiering);
+        config.has_bucket = bucket.is_some();
         self.warn_of_unmet();
         let mut review = self.review(&trust);
         self.finish_warnings();
@@ -669,6 +694,8 @@ impl Layers {
                 far.host
             ));
         }
+        config.controller_listener_names = listeners::names(self.text("controller.listener.names"));
+        config.controller_listeners = resolved.control;
         config.listeners = resolved.bound;
         config.advertised = resolved.advertised;
         self.warnings.extend(resolved.warnings);

@@ -39,7 +39,6 @@ mod fetcher;
 mod locate;
 pub(crate) mod transfer;
 
-pub(crate) use client::allowlist;
 pub use client::{allowed_connector, check_allowed, connector};
 
 /// The time between two looks for partitions that are about to open, or to get their role.
@@ -61,8 +60,6 @@ pub fn on_image<E: NetEnv>(shard: &Shard<E>) {
     let image = shard.image();
     let mut links = image.cluster().links().iter().peekable();
     if links.peek().is_some() && shard.index == 0 {
-        // The links' threads wait for it.
-        allowlist(shard);
         shard.options().metrics.links.on_image();
     }
     for (name, _) in links {

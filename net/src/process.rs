@@ -21,7 +21,7 @@ use crate::broker::calls::ShardEnds;
 use crate::broker::log_dirs::LogDirs;
 use crate::broker::mesh::Ends;
 use crate::broker::shard::{Options, QuorumOptions};
-use crate::config::{BrokerConfig, Resolved, Shown, listeners};
+use crate::config::{BrokerConfig, Resolved, listeners};
 use crate::env::lane::{LaneRx, LaneTx, lane};
 use crate::env::port::Binding;
 use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, mesh};
@@ -68,8 +68,6 @@ pub struct Node {
     pub dirs: Arc<LogDirs>,
     /// The bucket of its tiered topics.
     pub remote: Arc<Remote>,
-    /// Its settings, as DescribeConfigs shows them.
-    pub settings: Vec<Shown>,
     /// The activity of each shard, once they run.
     pub shards: OnceLock<Vec<Arc<Activity>>>,
     /// Their event loop, likewise.
@@ -166,16 +164,14 @@ fn serve(
     let (began, owns_process) = (Instant::now(), hosting == Hosting::OwnProcess);
     let hangup = owns_process.then(reload::ReloadSignal::block).transpose()?;
     let signals = owns_process.then(StopSignals::block).transpose()?;
-    let shown = Vec::from_iter(resolved.shown());
     let config = &mut resolved.config;
     memory::detect(config);
-    shards::confine(&shown)?;
-    shards::count_listed(config, &shown);
+    shards::confine(config)?;
     let shards = shards::count(config);
     let cluster = config.cluster.as_ref();
     let for_brokers = cluster.map(|it| &*it.peer_listener);
     let for_controllers = cluster.and_then(|it| it.control.as_ref()).map(|it| &*it.name);
-    let kept_stores = key_stores::kept(&config.log_dirs(), &config.security, &shown);
+    let kept_stores = key_stores::kept(&config.log_dirs(), &config.security);
     let stores = kept_stores.clone().unwrap_or_default();
     let security = Security::with_stores(&config.security, (for_brokers, for_controllers), stores)
         .or_else(|why| {
@@ -204,7 +200,7 @@ fn serve(
     if !serves {
         nix::sys::prctl::set_thp_disable(true)?;
     }
-    let (bindings, addresses) = bind_all(config, &shown, shards)?;
+    let (bindings, addresses) = bind_all(config, shards)?;
     let (news_tx, news) = mpsc::channel();
     let observer = news_tx.clone();
     security.on_stores(move |stores| _ = observer.send(News::Stores(stores)));
@@ -222,7 +218,7 @@ fn serve(
     }
     if serves {
         let sizing = options.sizing;
-        let uses = sizing.memory_uses(&options.broker, &options.stores);
+        let uses = sizing.memory_uses(&options.broker);
         let worst_case: usize = uses.iter().map(|it| it.1).sum();
         tracing::info!(
             memory_mib = sizing.memory_bytes >> 20,
@@ -245,7 +241,6 @@ fn serve(
         security: options.security.clone(),
         dirs: dirs.clone(),
         remote: options.remote.clone(),
-        settings: options.settings.clone(),
         shards: OnceLock::new(),
         event_loop: OnceLock::new(),
         news: news_tx.clone(),
@@ -316,7 +311,6 @@ type Bindings = Vec<Vec<(String, Binding)>>;
 /// Binds every listener, once for each shard; where a port was left to the system, notes which.
 fn bind_all(
     config: &mut BrokerConfig,
-    settings: &[Shown],
     shards: usize,
 ) -> Result<(Bindings, Vec<SocketAddr>), Stopped> {
     let mut bindings: Bindings = (0..shards).map(|_| Vec::new()).collect();
@@ -334,7 +328,7 @@ fn bind_all(
             bindings.push((listener.name.clone(), binding));
         }
     }
-    for control in &listeners::of_controller(config, settings) {
+    for control in &listeners::of_controller(config) {
         // Controllers are few, and shard 0 has the data that they ask for.
         for binding in ports::bind(control, 1)? {
             addresses.push(binding.local());

@@ -61,7 +61,7 @@ struct Scaler<E: NetEnv> {
 /// Runs on shard 0 until it stops.
 pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
     let (env, added) = (shard.env(), &shard.metadata.added);
-    let is_random = Mode::of(&shard.options().settings, shard.count) == Mode::Random;
+    let is_random = shard.options().broker.placement.mode_for(shard.count) == Mode::Random;
     let replicas = || shard.image().cluster().usage().replicas_of(shard.options().me);
     let mut policy = Policy::new(shard.count, replicas(), env.now());
     let mut scaler =

@@ -15,7 +15,7 @@ use coordinator::image::Image;
 use net::metrics::links::Report;
 use net::process::Node;
 use security::Connector;
-use security::allowlist::{Allowlist, Unlisted};
+use security::allowlist::Unlisted;
 
 use crate::admin::{Admin, Error, NOT_COMPARED, Result, STRANDED, Target};
 
@@ -52,11 +52,9 @@ pub fn start(node: &Arc<Node>) {
             threads.retain(|_, thread| !thread.is_finished());
             let image = node.metrics.image();
             for (name, _) in image.cluster().links().iter().filter(|_| is_first(&node, &image)) {
-                if !threads.contains_key(name)
-                    && let Some(allowlist) = node.metrics.links.allowlist()
-                {
+                if !threads.contains_key(name) {
                     let (node, link) = (node.clone(), name.clone());
-                    let thread = spawn(move || serve(&node, &link, &allowlist));
+                    let thread = spawn(move || serve(&node, &link));
                     threads.extend(thread.map(|it| (name.clone(), it)));
                 }
             }
@@ -87,7 +85,7 @@ pub(crate) fn is_first(node: &Node, image: &Image) -> bool {
 }
 
 /// Serves a link for as long as it exists, and this broker is the first.
-fn serve(node: &Node, name: &str, allowlist: &Allowlist) {
+fn serve(node: &Node, name: &str) {
     let (mut memory, mut session) = (Memory::default(), None::<Session<'_>>);
     let (mut seen, mut due, mut last_link) = (0, Instant::now(), None);
     loop {
@@ -110,8 +108,7 @@ fn serve(node: &Node, name: &str, allowlist: &Allowlist) {
         if link.paused {
             memory.report = Report::default();
         } else if is_due || session.is_some() {
-            let opened =
-                session.take().map_or_else(|| Session::open(node, name, link, allowlist), Ok);
+            let opened = session.take().map_or_else(|| Session::open(node, name, link), Ok);
             let stepped = opened.and_then(|mut it| it.step(is_due, &mut memory).map(|()| it));
             session = stepped.inspect_err(|error| memory.on_failure(error)).ok();
         }
@@ -178,12 +175,8 @@ struct Session<'a> {
 type Known = (Arc<Topic>, Arc<Mirror>);
 
 impl<'a> Session<'a> {
-    fn open(
-        node: &'a Node,
-        name: &'a str,
-        link: Arc<Link>,
-        allowlist: &Allowlist,
-    ) -> Result<Session<'a>> {
+    fn open(node: &'a Node, name: &'a str, link: Arc<Link>) -> Result<Session<'a>> {
+        let allowlist = &node.config.security.link_allowlist;
         let source = target(&link, net::mirror::allowed_connector(&link.client.0, allowlist))?;
         let (source, local) = (Admin::new(source), Admin::new(Target::of_node(node)?));
         Ok(Session { node, name, link, source, local })

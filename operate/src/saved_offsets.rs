@@ -9,7 +9,6 @@ use coordinator::cluster::tiers::is_tiered;
 use engine::ids::TopicId;
 use engine::time::Timestamp;
 use futures_lite::future::block_on;
-use net::config::tiering::in_force;
 use net::process::Node;
 use net::wire::ErrorCode;
 use tiering::offsets;
@@ -37,7 +36,7 @@ pub fn start(node: &Arc<Node>) {
         return;
     }
     let (node, thread) = (node.clone(), std::thread::Builder::new().name("offsets".into()));
-    let interval = in_force(&node.settings, &Default::default()).task_interval;
+    let interval = node.config.tiering.in_force(&Default::default()).task_interval;
     let run = move || {
         let (mut saved, mut failing_since, mut has_warned) = (BTreeMap::new(), None, false);
         loop {

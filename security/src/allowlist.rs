@@ -69,10 +69,16 @@ pub struct Allowlist {
 impl Allowlist {
     /// Reads [`FILES`], [`URLS`] and [`CREDENTIALS`] from `value_of`.
     pub fn of_settings<'v>(value_of: impl Fn(&str) -> Option<&'v str>) -> Allowlist {
-        let entries = [FILES, URLS, CREDENTIALS].into_iter().flat_map(|setting| {
-            items(value_of(setting).unwrap_or("")).map(move |entry| (setting, entry.to_owned()))
-        });
-        Allowlist { entries: entries.collect() }
+        let mut allowlist = Allowlist::default();
+        for setting in [FILES, URLS, CREDENTIALS] {
+            allowlist.allow(setting, value_of(setting).unwrap_or(""));
+        }
+        allowlist
+    }
+
+    /// Adds the entries in the value of one of those settings.
+    pub fn allow(&mut self, setting: &'static str, value: &str) {
+        self.entries.extend(items(value).map(|entry| (setting, entry.to_owned())));
     }
 
     /// As [`Connector::of_client`], if the properties use only what is listed.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::allowlist::Allowlist;
 use crate::bearer::BearerSettings;
 use crate::jaas::Entry;
 use crate::kerberos::KerberosSettings;
@@ -43,6 +44,10 @@ pub struct Settings {
     pub token_lifetime_max: Duration,
     /// `delegation.token.expiry.time.ms`.
     pub token_expiry: Duration,
+    /// The files that dynamic settings may name as key stores and trust stores, separated by commas.
+    pub allowed_store_files: String,
+    /// The files, addresses and credentials that links may use.
+    pub link_allowlist: Allowlist,
     /// The listeners that are not PLAINTEXT, by their names in upper case.
     pub listeners: BTreeMap<String, Inbound>,
     /// How this node connects to brokers.
@@ -63,6 +68,8 @@ impl Default for Settings {
             token_secret: None,
             token_lifetime_max: Duration::from_hours(7 * 24),
             token_expiry: Duration::from_hours(24),
+            allowed_store_files: String::new(),
+            link_allowlist: Allowlist::default(),
             listeners: BTreeMap::new(),
             to_brokers: Outbound::default(),
             to_controllers: Outbound::default(),

@@ -86,7 +86,6 @@ impl Policy {
 
 /// The settings of a broker. Some may change while it runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Settings {
     /// The time between two looks at retention and at the bucket's health.
     pub task_interval: Duration,

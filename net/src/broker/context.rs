@@ -131,7 +131,7 @@ impl<E: NetEnv> ShardContext<E> {
             env.set_clock(Clock::Unsure);
         }
         let stores = Stores::new(env, options.dirs.clone(), options.store(index, count));
-        let is_fixed = Mode::of(&options.settings, count) == Mode::Fixed;
+        let is_fixed = options.broker.placement.mode_for(count) == Mode::Fixed;
         let none = Overrides::new;
         let connections = &options.broker.connections;
         let dynamic = Dynamic::new(&options.log, &options.limits, connections, none(), none());

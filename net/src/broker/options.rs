@@ -31,7 +31,6 @@ use crate::broker::admission::share_session::SessionTable;
 use crate::broker::log_dirs::{LogDir, LogDirs};
 use crate::broker::usage::Usage;
 use crate::config::placement::Mode;
-use crate::config::store::StoreConfig;
 use crate::config::{BrokerConfig, Resolved, Shown, Source};
 use crate::limits::sizing::Sizing;
 use crate::metrics::Metrics;
@@ -52,8 +51,6 @@ pub struct Options {
     pub limits: EngineLimits,
     /// Limits of each log.
     pub bounds: Bounds,
-    /// The settings of the stores as they were given. [`Options::settings`] shows the sizes that follow from them.
-    pub stores: StoreConfig,
     /// Requests of one connection that may wait for their responses.
     pub requests_in_flight_max: usize,
     /// The capacities that follow from the machine.
@@ -183,8 +180,7 @@ impl Options {
         sizing.fit(&mut broker, &settings);
         broker.shard_queued_bytes_max = sizing.request_bytes;
         broker.engine.decompressed_bytes_max = sizing.decompressed_bytes as u64;
-        let stores = StoreConfig::of(&settings);
-        let cache_bytes = sizing.cache_bytes(&broker, &stores);
+        let cache_bytes = sizing.cache_bytes(&broker);
         for shown in &mut settings {
             let value = match shown.name {
                 "log.cache.bytes" => Some(cache_bytes),
@@ -206,7 +202,6 @@ impl Options {
             log: broker.log.clone(),
             limits: broker.engine,
             bounds: Bounds { old_files_max, written_files_max: descriptors / 8 * 3, ..bounds },
-            stores,
             requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
             sizing,
             fetch_sessions_max: broker.fetch_sessions_max.div_ceil(shards),
@@ -238,13 +233,13 @@ impl Options {
 
     /// The options for the stores of one of `count` shards, before its log directories divide them.
     pub(super) fn store(&self, index: usize, count: usize) -> StoreOptions {
-        let (mut options, store) = (StoreOptions::default(), &self.stores);
+        let (mut options, store) = (StoreOptions::default(), &self.broker.store);
         options.io_mode = if store.is_direct { IoMode::Direct } else { IoMode::Buffered };
-        options.cache_bytes = self.sizing.cache_bytes(&self.broker, store) / count;
+        options.cache_bytes = self.sizing.cache_bytes(&self.broker) / count;
         (options.journal_bytes, options.routing) = (store.journal_bytes, store.routing);
         (options.shard, options.journal, options.bounds) =
             ((index, count), self.journal, self.bounds);
-        if Mode::of(&self.settings, count) != Mode::Fixed {
+        if self.broker.placement.mode_for(count) != Mode::Fixed {
             let (most, first) =
                 (self.share(1, count), self.share(if index == 0 { 1 } else { count }, count));
             options.bounds.written_files_max = most.written_files_max;
@@ -255,13 +250,13 @@ impl Options {
 
     /// The limits of a shard's stores while `width` of `count` shards divide them, before its log directories do.
     pub(super) fn share(&self, width: usize, count: usize) -> Share {
-        let (sizing, store) = (self.sizing.narrowed(width), &self.stores);
+        let sizing = self.sizing.narrowed(width);
         let widened = |own: usize| own.saturating_mul(count) / width;
         let pending_bytes = |sizing: &Sizing| sizing.pending_bytes(&self.broker) as f64;
         let growth = pending_bytes(&sizing) / pending_bytes(&self.sizing);
         Share {
             stores: width,
-            cache_bytes: sizing.cache_bytes(&self.broker, store) / width,
+            cache_bytes: sizing.cache_bytes(&self.broker) / width,
             waiting_bytes_max: (self.journal.waiting_bytes_max as f64 * growth) as usize,
             old_files_max: widened(self.bounds.old_files_max),
             written_files_max: widened(self.bounds.written_files_max),

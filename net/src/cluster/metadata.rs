@@ -92,7 +92,7 @@ impl<E: NetEnv> ControllerAccess<E> {
             let mut others =
                 Controllers::new(env, connector.clone(), options.me, quorum.voters.clone());
             others.mutant = options.broker.quorum_mutant;
-            if listeners::has_several_for_controllers(&options.settings) {
+            if listeners::has_several_for_controllers(&options.broker) {
                 others.pinned = quorum.voters.iter().map(|(id, _)| *id).collect();
             }
             others
@@ -239,7 +239,7 @@ pub(crate) async fn join<E: Env>(env: &E, options: &Options) -> Result<Metadata<
         }
     };
     let (metadata, opened) = Metadata::join(env, &dir, quorum, config).await?;
-    if listeners::has_several_for_controllers(&options.settings) {
+    if listeners::has_several_for_controllers(&options.broker) {
         metadata.pin_addresses();
     }
     tracing::debug!(?opened, "metadata opened");

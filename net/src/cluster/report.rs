@@ -14,7 +14,6 @@ use engine::time::Instant;
 
 use crate::broker::deadline::in_time;
 use crate::broker::shard::Shard;
-use crate::config::healing::HealingConfig;
 use crate::env::NetEnv;
 
 /// The newest leader epochs of a log that are reported. A journal's last frame spans fewer.
@@ -92,8 +91,7 @@ async fn leaderless_logs<E: NetEnv>(shard: &Shard<E>) -> BTreeMap<TopicPartition
         Vec::from_iter(ids.into_iter().map(|id| log_of(shard, id)))
     };
     let logs = shard.scatter(ids.clone(), |id| *id, look).await;
-    let (now, timeout) =
-        (shard.env().now(), HealingConfig::of(&shard.options().settings).recovery_timeout);
+    let (now, timeout) = (shard.env().now(), shard.options().broker.healing.recovery_timeout);
     let mut leaderless = leaderless.borrow_mut();
     let timed = ids.into_iter().zip(logs).filter_map(|(id, log)| {
         let mut log = log?;

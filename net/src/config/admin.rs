@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use security::ureq::http::Uri;
 
-use super::settings::{self, Apply, Setting, Values, row};
-use super::{BrokerConfig, Shown};
+use super::BrokerConfig;
+use super::settings::{self, Apply, Setting, Values, row, section};
 
 /// The name of an admin listener with TLS among the listeners, as in `listener.name.https.ssl.*`.
 pub const HTTPS_LISTENER: &str = "HTTPS";
@@ -213,17 +213,27 @@ pub(super) const FILL: Setting = row(
     Apply::Number(|config, n| config.balance.fill_percent_max = n as u8),
 );
 
-/// `schema.registry.url` and `schema.registry.config` among [resolved](super::Resolved::shown) settings.
-#[doc(hidden)]
-pub fn schema_registry(settings: &[Shown]) -> (Option<String>, Option<PathBuf>) {
-    let text = |row: Setting| {
-        Some(row.value_in(settings, |text| Ok(text.to_owned()))).filter(|text| !text.is_empty())
-    };
-    (text(REGISTRY), text(REGISTRY_CLIENT).map(PathBuf::from))
+section! {
+    /// The schema registry that the console asks.
+    pub struct RegistryConfig in registry {
+        REGISTRY => url: Option<String> = parse_url,
+            "schema.registry.url", Values::Text, "", "",
+            "The schema registry through which the console decodes Avro, Protobuf and JSON Schema; empty: none.";
+        REGISTRY_CLIENT => client: Option<PathBuf> = parse_path,
+            "schema.registry.config", Values::Text, "", "",
+            "Client properties with the login and the trust store for that registry.";
+    }
+}
+
+fn parse_url(text: &str) -> Result<Option<String>, String> {
+    if text.is_empty() { Ok(None) } else { registry_urls(text).map(|_| Some(text.to_owned())) }
+}
+
+fn parse_path(text: &str) -> Result<Option<PathBuf>, String> {
+    Ok((!text.is_empty()).then(|| text.into()))
 }
 
 /// The addresses of one schema registry, which have commas between them.
-#[doc(hidden)]
 pub fn registry_urls(text: &str) -> Result<Vec<Uri>, String> {
     let parse = |url: &str| match url.trim().parse::<Uri>() {
         _ if url.contains('@') => {
@@ -236,21 +246,3 @@ pub fn registry_urls(text: &str) -> Result<Vec<Uri>, String> {
     };
     text.split(',').map(parse).collect()
 }
-
-pub(super) const REGISTRY: Setting = row(
-    "schema.registry.url",
-    Values::Text,
-    "",
-    "",
-    "The schema registry through which the console decodes Avro, Protobuf and JSON Schema; empty: none.",
-    Apply::Text(|_, text| if text.is_empty() { Ok(()) } else { registry_urls(text).map(drop) }),
-);
-
-pub(super) const REGISTRY_CLIENT: Setting = row(
-    "schema.registry.config",
-    Values::Text,
-    "",
-    "",
-    "Client properties with the login and the trust store for that registry.",
-    Apply::Text(|_, _| Ok(())),
-);

@@ -3,7 +3,7 @@
 
 use coordinator::cluster::Endpoint;
 
-use super::{BrokerConfig, Shown};
+use super::BrokerConfig;
 
 /// Most listeners of one broker.
 pub const LISTENERS_MAX: usize = 16;
@@ -185,35 +185,18 @@ fn bound(given: &Given<'_>) -> Result<(Vec<Listener>, Vec<Listener>), Wrong> {
 }
 
 /// The listeners that a node opens as a controller, the first of `controller.listener.names` first.
-#[doc(hidden)]
-pub fn of_controller(config: &BrokerConfig, settings: &[Shown]) -> Vec<Listener> {
-    with_further(config, text_in(settings, "listeners"), text_in(settings, CONTROLLER_NAMES))
-}
-
-/// The same from the values of `listeners` and `controller.listener.names`.
-pub(super) fn with_further(
-    config: &BrokerConfig,
-    listeners: &str,
-    controller_names: &str,
-) -> Vec<Listener> {
+pub fn of_controller(config: &BrokerConfig) -> Vec<Listener> {
     let Some(first) = config.cluster.as_ref().and_then(|cluster| cluster.control.as_ref()) else {
         return Vec::new();
     };
-    let all = bound(&Given { listeners, advertised: None, controller_names }).unwrap_or_default().1;
-    let further = all.into_iter().filter(|listener| listener.name != first.name);
-    std::iter::once(first.clone()).chain(further).collect()
+    let further = config.controller_listeners.iter().filter(|it| it.name != first.name);
+    std::iter::once(first).chain(further).cloned().collect()
 }
 
 /// Whether the settings name several controller listeners. Other nodes may then use another one than this node
 /// does, so the addresses that they tell of are no use here.
-pub(crate) fn has_several_for_controllers(settings: &[Shown]) -> bool {
-    names(text_in(settings, CONTROLLER_NAMES)).len() > 1
-}
-
-const CONTROLLER_NAMES: &str = "controller.listener.names";
-
-fn text_in<'s>(settings: &'s [Shown], name: &str) -> &'s str {
-    settings.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref()).unwrap_or("")
+pub fn has_several_for_controllers(config: &BrokerConfig) -> bool {
+    config.controller_listener_names.len() > 1
 }
 
 fn advertised(

@@ -4,12 +4,30 @@ use std::collections::BTreeSet;
 
 use nix::sched::CpuSet;
 
-use super::Shown;
-use super::settings::{Apply, Setting, Values, row};
+use super::settings::{Values, section};
+
+section! {
+    /// Where shards run, and which of them own partitions.
+    pub struct PlacementConfig in placement {
+        PLACEMENT => mode: Mode = Mode::parse,
+            "shards.placement", Values::Text, "auto", "",
+            "`auto` uses as few shards as the load needs, and `fixed` always all; `random` is for tests.";
+        CORES => cores: BTreeSet<usize> = parse_cores,
+            "shards.cores", Values::List, "", "",
+            "The processors that the broker may use, such as `2-15,18`; default: all that the system allows.";
+    }
+}
+
+impl PlacementConfig {
+    /// The mode in force on a broker with so many `shards`.
+    pub fn mode_for(&self, shards: usize) -> Mode {
+        if shards == 1 { Mode::Fixed } else { self.mode }
+    }
+}
 
 /// `shards.placement`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub enum Mode {
     /// Partitions move, so that as few shards are active as the load needs.
     Auto,
     /// Each topic is spread over all shards.
@@ -19,11 +37,6 @@ pub(crate) enum Mode {
 }
 
 impl Mode {
-    /// The value among [resolved](super::Resolved::shown) settings, for a broker with so many `shards`.
-    pub fn of(settings: &[Shown], shards: usize) -> Mode {
-        if shards == 1 { Mode::Fixed } else { PLACEMENT.value_in(settings, Mode::parse) }
-    }
-
     fn parse(text: &str) -> Result<Mode, String> {
         match text.trim().to_ascii_lowercase().as_str() {
             "auto" => Ok(Mode::Auto),
@@ -32,29 +45,6 @@ impl Mode {
             _ => Err(format!("`{text}` is not auto, fixed or random")),
         }
     }
-}
-
-pub(super) const PLACEMENT: Setting = row(
-    "shards.placement",
-    Values::Text,
-    "auto",
-    "",
-    "`auto` uses as few shards as the load needs, and `fixed` always all; `random` is for tests.",
-    Apply::Text(|_, text| Mode::parse(text).map(drop)),
-);
-
-pub(super) const CORES: Setting = row(
-    "shards.cores",
-    Values::List,
-    "",
-    "",
-    "The processors that the broker may use, such as `2-15,18`; default: all that the system allows.",
-    Apply::Text(|_, text| parse_cores(text).map(drop)),
-);
-
-/// `shards.cores` among resolved settings. It is empty unless it is set.
-pub(crate) fn cores(settings: &[Shown]) -> BTreeSet<usize> {
-    CORES.value_in(settings, parse_cores)
 }
 
 fn parse_cores(text: &str) -> Result<BTreeSet<usize>, String> {

@@ -15,7 +15,7 @@ use super::{BrokerConfig, admin, behaviour, share, streams};
 mod setting;
 
 use setting::I32_MAX;
-pub(super) use setting::{Apply, flag, row};
+pub(super) use setting::{Apply, duration, flag, number, row, section};
 pub use setting::{Setting, Values};
 
 /// The row with this name or alias.

@@ -9,15 +9,28 @@ use super::BrokerConfig;
 /// Most shards of one broker.
 const SHARDS_MAX: usize = 1024;
 
+/// `shards`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ShardCount {
+    /// By the processors, the memory and the listeners.
+    #[default]
+    Auto,
+    /// One for every second processor.
+    Half,
+    /// One for each processor.
+    All,
+    /// So many.
+    Exactly(NonZeroUsize),
+}
+
 pub(super) fn count(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
-    let cores = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     config.shards = match text {
-        "auto" => None,
-        "half" => NonZeroUsize::new(cores().div_ceil(2)),
-        "all" => NonZeroUsize::new(cores()),
+        "auto" => ShardCount::Auto,
+        "half" => ShardCount::Half,
+        "all" => ShardCount::All,
         _ => {
             let number = text.parse().ok().filter(|n: &NonZeroUsize| n.get() <= SHARDS_MAX);
-            Some(number.ok_or_else(|| {
+            ShardCount::Exactly(number.ok_or_else(|| {
                 format!("`{text}` is neither `auto`, `half`, `all` nor 1 to {SHARDS_MAX}")
             })?)
         }

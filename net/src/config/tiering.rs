@@ -9,8 +9,8 @@ use tiering::bucket::{AccessKeys, CredentialsFile, Location, S3Settings};
 use tiering::policy::Settings;
 
 use super::dynamic::Dynamic;
-use super::settings::{Apply, Setting, Values, flag, row};
-use super::{Layers, Shown, Source, properties};
+use super::settings::{Apply, Setting, Values, duration, flag, number, row, section};
+use super::{Layers, Source, properties};
 
 /// A broker's bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,29 +22,29 @@ pub struct BucketConfig {
     pub prefix: String,
 }
 
-/// Whether these [resolved](super::Resolved::shown) settings name a bucket.
-pub(super) fn has_bucket(settings: &[Shown]) -> bool {
-    let names_one = |it: &Shown| [BUCKET.name, ROOT.name].contains(&it.name) && it.value.is_some();
-    ENABLE.flag_in(settings) && settings.iter().any(names_one)
-}
-
-/// The values in force. A dynamic one comes before the resolved `settings`.
-pub fn in_force(settings: &[Shown], dynamic: &Dynamic) -> Settings {
-    let number = |row: &Setting| {
-        let given = dynamic.text(row.name).and_then(|text| text.trim().parse().ok());
-        given.filter(|it| *it > 0).unwrap_or_else(|| row.number_in(settings)) as u64
-    };
-    let millis = |row| Duration::from_millis(number(row).min(1 << 40));
-    let mut all = Settings::default();
-    (all.task_interval, all.upload_interval) = (millis(&TASK_INTERVAL), millis(&UPLOAD_INTERVAL));
-    (all.upload_rate, all.download_rate) = (number(&COPY_RATE), number(&FETCH_RATE));
-    (all.readers, all.writers) = (number(&READERS) as usize, number(&COPIERS) as usize);
-    (all.lookup_timeout, all.fetch_wait) = (millis(&LOOKUP_TIMEOUT), millis(&FETCH_WAIT));
-    // Any level that forbids writes counts, so that a broker's own value cannot overrule a copied cluster's.
-    let levels = [&dynamic.own, &dynamic.all].map(|level| level.get(READ_ONLY.name));
-    all.is_read_only = READ_ONLY.flag_in(settings)
-        || levels.into_iter().flatten().any(|text| flag(text.trim()) == Ok(true));
-    all
+impl TieringConfig {
+    /// The values in force. A dynamic one comes before that of the start.
+    pub fn in_force(&self, dynamic: &Dynamic) -> Settings {
+        let value = |row: Setting, at_start: u64| {
+            let given = dynamic.text(row.name).and_then(|text| text.trim().parse::<i64>().ok());
+            given.filter(|it| *it > 0).map_or(at_start, |it| it as u64)
+        };
+        let millis = |row, at_start| Duration::from_millis(value(row, at_start).min(1 << 40));
+        // Any level that forbids writes counts, so that a broker's own value cannot overrule a copied cluster's.
+        let levels = [&dynamic.own, &dynamic.all].map(|level| level.get(READ_ONLY.name));
+        let is_forbidden = levels.into_iter().flatten().any(|text| flag(text.trim()) == Ok(true));
+        Settings {
+            task_interval: millis(TASK_INTERVAL, self.task_interval_ms),
+            upload_interval: millis(UPLOAD_INTERVAL, self.upload_interval_ms),
+            upload_rate: value(COPY_RATE, self.upload_rate),
+            download_rate: value(FETCH_RATE, self.download_rate),
+            lookup_timeout: millis(LOOKUP_TIMEOUT, self.lookup_timeout_ms),
+            fetch_wait: millis(FETCH_WAIT, self.fetch_wait_ms),
+            readers: value(READERS, self.readers) as usize,
+            writers: value(COPIERS, self.writers) as usize,
+            is_read_only: self.is_read_only || is_forbidden,
+        }
+    }
 }
 
 /// Reads a file with the three settings of an access key.
@@ -89,7 +89,7 @@ impl Layers {
     }
 
     /// Reads the bucket's settings. The keys leave the table, so that nothing can show them.
-    pub(super) fn finish_bucket(&mut self) -> Option<BucketConfig> {
+    pub(super) fn finish_bucket(&mut self, config: &TieringConfig) -> Option<BucketConfig> {
         let [key_id, secret, session_token] =
             [KEY_ID.name, SECRET.name, SESSION_TOKEN.name].map(|name| {
                 let text = self
@@ -99,11 +99,10 @@ impl Layers {
                 Secret::from(text.unwrap_or_default().expose_text().trim())
             });
         let text = |row: &Setting| self.text(row.name).trim().to_owned();
-        let (is_on, prefix, root) = (flag(&text(&ENABLE)) == Ok(true), text(&PREFIX), text(&ROOT));
+        let (prefix, root) = (text(&PREFIX), text(&ROOT));
         let mut s3 = S3Settings::default();
         (s3.endpoint, s3.bucket, s3.region) = (text(&ENDPOINT), text(&BUCKET), text(&REGION));
-        (s3.key_id, s3.secret, s3.is_path_style) =
-            (key_id, secret, flag(&text(&PATH_STYLE)) == Ok(true));
+        (s3.key_id, s3.secret, s3.is_path_style) = (key_id, secret, config.is_path_style);
         s3.trust_store = Some(text(&TRUST_STORE)).filter(|path| !path.is_empty());
         (s3.session_token, s3.encryption, s3.kms_key_id) =
             (session_token, text(&ENCRYPTION), text(&KMS_KEY_ID));
@@ -113,9 +112,9 @@ impl Layers {
         let (encrypts, uses_kms) =
             (!s3.encryption.is_empty(), s3.encryption.starts_with("aws:kms"));
         let has_kms_key = !s3.kms_key_id.is_empty();
-        s3.timeout = Duration::from_millis(text(&TIMEOUT).parse().unwrap_or(0));
+        s3.timeout = config.timeout;
         let location = match (s3.bucket.is_empty(), root.is_empty()) {
-            _ if !is_on => return None,
+            _ if !config.is_enabled => return None,
             (true, true) => {
                 let (source, name) = (&self.given[ENABLE.name].source, ENABLE.name);
                 let (bucket, root) = (BUCKET.name, ROOT.name);
@@ -171,35 +170,49 @@ const fn text(name: &'static str, default: &'static str, sentence: &'static str)
     row(name, Values::Text, default, "", sentence, Apply::Together)
 }
 
-const fn positive(
-    name: &'static str,
-    max: i64,
-    default: &'static str,
-    unit: &'static str,
-    sentence: &'static str,
-) -> Setting {
-    row(name, Values::Number(1, max), default, unit, sentence, Apply::Checked)
-}
-
 const INT_MAX: i64 = i32::MAX as i64;
 
-pub(super) const ENABLE: Setting = row(
-    "remote.log.storage.system.enable",
-    Values::Flag,
-    "false",
-    "",
-    "Whether topics may have a second tier in a bucket or a directory.",
-    Apply::Checked,
-);
-
-pub(super) const READ_ONLY: Setting = row(
-    coordinator::cluster::tiers::READ_ONLY,
-    Values::Flag,
-    "false",
-    "",
-    "Whether nothing is uploaded, evicted or deleted; a cluster sets it when it is in a new place.",
-    Apply::Checked,
-);
+section! {
+    /// The switches, rates and timeouts of tiered storage, as of the start.
+    pub struct TieringConfig in tiering {
+        ENABLE => is_enabled: bool = flag,
+            "remote.log.storage.system.enable", Values::Flag, "false", "",
+            "Whether topics may have a second tier in a bucket or a directory.";
+        READ_ONLY => is_read_only: bool = flag,
+            coordinator::cluster::tiers::READ_ONLY, Values::Flag, "false", "",
+            "Whether nothing is uploaded, evicted or deleted; a cluster sets it when it is in a new place.";
+        PATH_STYLE => is_path_style: bool = flag,
+            "rsm.config.storage.s3.path.style.access.enabled", Values::Flag, "false", "",
+            "Whether the bucket's name goes into the path of a request, as MinIO needs it.";
+        TIMEOUT => timeout: Duration = duration,
+            "rsm.config.storage.s3.api.call.attempt.timeout", Values::Number(1, INT_MAX), "30000", "milliseconds",
+            "The longest time in which a request to the bucket makes no progress.";
+        TASK_INTERVAL => task_interval_ms: u64 = number,
+            "remote.log.manager.task.interval.ms", Values::Number(1, i64::MAX), "30000", "milliseconds",
+            "How often tiered topics apply retention, groups' offsets are saved, and the bucket is tried.";
+        UPLOAD_INTERVAL => upload_interval_ms: u64 = number,
+            "remote.log.upload.interval.ms", Values::Number(1, i64::MAX), "3600000", "milliseconds",
+            "Longest wait of a record for its upload, if its segment does not end before.";
+        COPY_RATE => upload_rate: u64 = number,
+            "remote.log.manager.copy.max.bytes.per.second", Values::Number(1, i64::MAX), "9223372036854775807", "bytes per second",
+            "How fast this broker uploads records.";
+        FETCH_RATE => download_rate: u64 = number,
+            "remote.log.manager.fetch.max.bytes.per.second", Values::Number(1, i64::MAX), "9223372036854775807", "bytes per second",
+            "How fast this broker downloads records.";
+        COPIERS => writers: u64 = number,
+            "remote.log.manager.copier.thread.pool.size", Values::Number(1, INT_MAX), "10", "threads",
+            "Most uploads, listings and deletions at a time.";
+        READERS => readers: u64 = number,
+            "remote.log.reader.threads", Values::Number(1, INT_MAX), "10", "threads",
+            "Most downloads at a time.";
+        FETCH_WAIT => fetch_wait_ms: u64 = number,
+            "remote.fetch.max.wait.ms", Values::Number(1, INT_MAX), "500", "milliseconds",
+            "How long an empty Fetch waits for the bucket, even if its own wait is shorter.";
+        LOOKUP_TIMEOUT => lookup_timeout_ms: u64 = number,
+            "remote.list.offsets.request.timeout.ms", Values::Number(1, i64::MAX), "30000", "milliseconds",
+            "The longest time for a lookup by timestamp in the bucket.";
+    }
+}
 
 pub(super) const BUCKET: Setting = text(
     "rsm.config.storage.s3.bucket.name",
@@ -215,23 +228,6 @@ pub(super) const ENDPOINT: Setting = text(
 
 pub(super) const REGION: Setting =
     text("rsm.config.storage.s3.region", "us-east-1", "The region that requests are signed for.");
-
-pub(super) const PATH_STYLE: Setting = row(
-    "rsm.config.storage.s3.path.style.access.enabled",
-    Values::Flag,
-    "false",
-    "",
-    "Whether the bucket's name goes into the path of a request, as MinIO needs it.",
-    Apply::Checked,
-);
-
-pub(super) const TIMEOUT: Setting = positive(
-    "rsm.config.storage.s3.api.call.attempt.timeout",
-    INT_MAX,
-    "30000",
-    "milliseconds",
-    "The longest time in which a request to the bucket makes no progress.",
-);
 
 pub(super) const KEY_ID: Setting =
     text("rsm.config.storage.aws.access.key.id", "", "The id of the access key to the bucket.");
@@ -303,64 +299,6 @@ pub(super) const PREFIX: Setting = Setting {
     )
 };
 
-pub(super) const TASK_INTERVAL: Setting = positive(
-    "remote.log.manager.task.interval.ms",
-    i64::MAX,
-    "30000",
-    "milliseconds",
-    "How often tiered topics apply retention, groups' offsets are saved, and the bucket is tried.",
-);
-
-pub(super) const UPLOAD_INTERVAL: Setting = positive(
-    "remote.log.upload.interval.ms",
-    i64::MAX,
-    "3600000",
-    "milliseconds",
-    "Longest wait of a record for its upload, if its segment does not end before.",
-);
-
-pub(super) const COPY_RATE: Setting = positive(
-    "remote.log.manager.copy.max.bytes.per.second",
-    i64::MAX,
-    "9223372036854775807",
-    "bytes per second",
-    "How fast this broker uploads records.",
-);
-
-pub(super) const FETCH_RATE: Setting = positive(
-    "remote.log.manager.fetch.max.bytes.per.second",
-    i64::MAX,
-    "9223372036854775807",
-    "bytes per second",
-    "How fast this broker downloads records.",
-);
-
-pub(super) const COPIERS: Setting = positive(
-    "remote.log.manager.copier.thread.pool.size",
-    INT_MAX,
-    "10",
-    "threads",
-    "Most uploads, listings and deletions at a time.",
-);
-
-pub(super) const READERS: Setting =
-    positive("remote.log.reader.threads", INT_MAX, "10", "threads", "Most downloads at a time.");
-
-pub(super) const FETCH_WAIT: Setting = positive(
-    "remote.fetch.max.wait.ms",
-    INT_MAX,
-    "500",
-    "milliseconds",
-    "How long an empty Fetch waits for the bucket, even if its own wait is shorter.",
-);
-pub(super) const LOOKUP_TIMEOUT: Setting = positive(
-    "remote.list.offsets.request.timeout.ms",
-    i64::MAX,
-    "30000",
-    "milliseconds",
-    "The longest time for a lookup by timestamp in the bucket.",
-);
-
 #[test]
 fn a_bucket_needs_its_endpoint_and_keys_and_never_shows_them() {
     let resolve = |more: &str| {
@@ -387,13 +325,12 @@ fn a_bucket_needs_its_endpoint_and_keys_and_never_shows_them() {
 
 #[test]
 fn no_level_overrules_a_read_only_bucket() {
-    let settings = super::resolve(super::Inputs::default()).unwrap().described();
     let level = |text: Option<&str>| {
         text.map(|it| (READ_ONLY.name.into(), it.into())).into_iter().collect()
     };
     let is_read_only = |own, all| {
         let dynamic = Dynamic { own: level(own), all: level(all), ..Dynamic::default() };
-        in_force(&settings, &dynamic).is_read_only
+        TieringConfig::default().in_force(&dynamic).is_read_only
     };
     assert!(is_read_only(Some("false"), Some("true")) && is_read_only(Some("true"), Some("false")));
     assert!(!is_read_only(None, Some("false")));

@@ -202,8 +202,7 @@ impl Layers {
             let why = format!("add its protocol, as in {name}:SASL_SSL or {name}:PLAINTEXT");
             named.or(is_plain.then_some(Protocol::Plaintext)).ok_or(Wrong { key: MAP.into(), why })
         };
-        let names = self.text("controller.listener.names");
-        let control = listeners::with_further(config, self.text("listeners"), names);
+        let control = listeners::of_controller(config);
         let (settings, mut wrongs) = (&mut config.security, BTreeMap::new());
         for name in config.listeners.iter().chain(&control).map(|listener| &listener.name) {
             match protocol(name).and_then(|protocol| Inbound::parse(&all, name, protocol)) {

@@ -10,7 +10,6 @@ use tiering::policy::Sizes;
 
 use super::pool::reserve_of;
 use crate::config::connections::UNLIMITED;
-use crate::config::store::StoreConfig;
 use crate::config::{BrokerConfig, Shown, Source};
 use crate::wire::RESPONSE_BYTES_MAX;
 
@@ -192,15 +191,15 @@ impl Sizing {
         Sizes::MEMORY_BYTES_MAX.min(self.shard_bytes() / 16)
     }
 
-    fn tiers_bytes(&self, store: &StoreConfig) -> usize {
-        if store.is_tiered { self.shards * self.tier_bytes() } else { 0 }
+    fn tiers_bytes(&self, config: &BrokerConfig) -> usize {
+        if config.has_bucket { self.shards * self.tier_bytes() } else { 0 }
     }
 
     /// The cache of all shards and log directories.
-    pub fn cache_bytes(&self, config: &BrokerConfig, store: &StoreConfig) -> usize {
-        let bytes = match store.cache_bytes {
+    pub fn cache_bytes(&self, config: &BrokerConfig) -> usize {
+        let bytes = match config.store.cache_bytes {
             0 => (shared(self.memory_bytes) / 8)
-                .saturating_sub(self.tiers_bytes(store))
+                .saturating_sub(self.tiers_bytes(config))
                 .min(self.shards * SHARD_CACHE_BYTES_MAX),
             given => given,
         };
@@ -220,15 +219,11 @@ impl Sizing {
     }
 
     /// The most bytes of each use of memory that clients can drive up. Partitions and metadata come on top.
-    pub fn memory_uses(
-        &self,
-        config: &BrokerConfig,
-        store: &StoreConfig,
-    ) -> Vec<(&'static str, usize)> {
-        let cache_bytes = self.cache_bytes(config, store);
+    pub fn memory_uses(&self, config: &BrokerConfig) -> Vec<(&'static str, usize)> {
+        let cache_bytes = self.cache_bytes(config);
         // Responses that are on their way may hold evicted batches.
         let cache = ("cache", cache_bytes + cache_bytes / 4);
-        let tiers = store.is_tiered.then(|| ("tiered storage", self.tiers_bytes(store)));
+        let tiers = config.has_bucket.then(|| ("tiered storage", self.tiers_bytes(config)));
         self.worst_case(config).into_iter().chain([cache]).chain(tiers).collect()
     }
 
@@ -267,7 +262,7 @@ fn capacities_follow_the_machine_unless_they_are_set() {
     assert_eq!([small.connections_default, large.connections_default], [4_096, 9_375]);
     assert_eq!([small.connections(50_000), large.connections(50_000)], [50_000, 9_375]);
     assert!((190_000..225_000).contains(&small.producers), "{}", small.producers);
-    let caches = [small, large].map(|it| it.cache_bytes(&config, &StoreConfig::of(&[])));
+    let caches = [small, large].map(|it| it.cache_bytes(&config));
     assert_eq!(caches, [128 << 20, 8 << 30]);
     config.shard_producers_max = 1_000;
     assert_eq!(Sizing::new(&config, 4, 1_024).producers, 4_000);
@@ -286,9 +281,9 @@ fn from_512_mib_on_the_defaults_fit_into_the_memory() {
             let sizing = Sizing::new(&config, most.min(cores), 1 << 30);
             sizing.fit(&mut config, &[]);
             assert_eq!(config.request_bytes_max, 100 << 20, "producers fill Kafka's default");
-            let all = |is_tiered| -> usize {
-                let store = StoreConfig { is_tiered, ..StoreConfig::of(&[]) };
-                sizing.memory_uses(&config, &store).iter().map(|it| it.1).sum()
+            let all = |has_bucket| -> usize {
+                let config = BrokerConfig { has_bucket, ..config.clone() };
+                sizing.memory_uses(&config).iter().map(|it| it.1).sum()
             };
             let all = all(false).max(all(dirs <= 4));
             assert!(

@@ -1,13 +1,12 @@
 //! The state of links that a broker's shards share with each other and with its other threads: the progress of mirror
-//! partitions, the throttles, the allowlist, and the reports of the threads that copy settings and offsets.
+//! partitions, the throttles, and the reports of the threads that copy settings and offsets.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use engine::ids::{LeaderEpoch, TopicPartition};
 use engine::time::Instant;
-use security::allowlist::Allowlist;
 
 /// A mirror partition that this broker leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,7 +85,6 @@ pub struct Links {
     traffic: Mutex<BTreeMap<String, Traffic>>,
     reports: Mutex<BTreeMap<String, Report>>,
     rounds: Mutex<BTreeMap<String, Rounds>>,
-    allowlist: OnceLock<Arc<Allowlist>>,
     /// The number of images with links that shard 0 has taken, and of wishes for a round.
     images: Mutex<u64>,
     has_image: Condvar,
@@ -154,15 +152,6 @@ impl Links {
     /// The link's report is now of its latest round.
     pub fn end_round(&self, link: &str) {
         lock(&self.rounds).entry(link.into()).and_modify(|it| it.reported = it.latest);
-    }
-
-    /// The files, addresses and credentials that links may use here. It is known from the first image with links on.
-    pub fn allowlist(&self) -> Option<Arc<Allowlist>> {
-        self.allowlist.get().cloned()
-    }
-
-    pub(crate) fn allowlist_or_init(&self, read: impl FnOnce() -> Allowlist) -> Arc<Allowlist> {
-        self.allowlist.get_or_init(|| read().into()).clone()
     }
 
     /// The bytes that a link has copied to this broker since its start.

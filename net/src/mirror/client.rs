@@ -1,14 +1,11 @@
 //! A link's client properties. They arrive over the wire, so a node uses them only through its [`Allowlist`].
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use security::Connector;
 use security::allowlist::{Allowlist, Unlisted};
 
-use crate::broker::shard::Shard;
 use crate::config::properties;
-use crate::env::NetEnv;
 
 fn parse(client: &[u8]) -> Result<BTreeMap<String, String>, String> {
     let text = std::str::from_utf8(client).map_err(|_| "the properties are not UTF-8")?;
@@ -31,12 +28,4 @@ pub fn allowed_connector(client: &[u8], allowlist: &Allowlist) -> Result<Connect
 /// The entries that a link's properties lack. See [`Allowlist::check`].
 pub fn check_allowed(client: &[u8], allowlist: &Allowlist) -> Result<(), Unlisted> {
     parse(client).map_or(Ok(()), |properties| allowlist.check(&properties))
-}
-
-/// The allowlist in the settings that the node was started with. No request changes those.
-pub(crate) fn allowlist<E: NetEnv>(shard: &Shard<E>) -> Arc<Allowlist> {
-    let options = shard.options();
-    let value_of =
-        |name: &str| options.settings.iter().find(|it| it.name == name)?.value.as_deref();
-    options.metrics.links.allowlist_or_init(|| Allowlist::of_settings(value_of))
 }

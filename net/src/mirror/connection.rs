@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Source, allowed_connector, allowlist};
+use super::{Source, allowed_connector};
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError, ResponseFrame};
 use crate::wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
@@ -48,7 +48,8 @@ impl<E: NetEnv> Source<E> {
         let loaded = match loaded {
             Some(loaded) => loaded,
             None => {
-                let (link, allowlist) = (self.link.borrow().clone(), allowlist(&self.shard));
+                let link = self.link.borrow().clone();
+                let allowlist = self.shard.options().broker.security.link_allowlist.clone();
                 Arc::new(env.apart(move || allowed_connector(&link.client.0, &allowlist)).await?)
             }
         };

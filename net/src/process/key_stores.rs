@@ -12,8 +12,8 @@ use security::Settings;
 use security::settings::Properties;
 
 use crate::broker::key_stores::allowed;
+use crate::config::BrokerConfig;
 use crate::config::properties::{self, escape};
-use crate::config::{BrokerConfig, Shown};
 use crate::process::checks::newest;
 
 const FILE: &str = "stores.properties";
@@ -44,15 +44,11 @@ pub(super) fn keep(dirs: &[PathBuf], stores: &Properties) {
 }
 
 /// The stores that were last in use, if there is a copy and the configuration still allows them.
-pub(super) fn kept(
-    dirs: &[PathBuf],
-    security: &Settings,
-    settings: &[Shown],
-) -> Option<Properties> {
+pub(super) fn kept(dirs: &[PathBuf], security: &Settings) -> Option<Properties> {
     let text = fs::read_to_string(newest(dirs)?.join(FILE)).ok()?;
     let parsed = properties::parse(&text).map_err(|_| "it is damaged".to_owned());
     let dynamic =
         parsed.map(|all| BTreeMap::from_iter(all.into_iter().map(|it| (it.key, it.value))));
-    let stores = dynamic.and_then(|dynamic| allowed(security, settings, &dynamic));
+    let stores = dynamic.and_then(|dynamic| allowed(security, &dynamic));
     stores.inspect_err(|why| tracing::warn!("{FILE} is ignored: {why}")).ok()
 }

@@ -142,7 +142,7 @@ pub async fn run_shard<E: NetEnv>(
             let fail = move |at, why: String| own.stores.shared(at).disk.fail(&why);
             let dirs =
                 Watched::begin(&env, &shard.options, access.voter(), &shard.phase.released, fail);
-            let control = listeners::of_controller(&shard.options.broker, &shard.options.settings);
+            let control = listeners::of_controller(&shard.options.broker);
             let (control, bindings): (Vec<_>, _) = bindings
                 .into_iter()
                 .partition(|(name, _)| control.iter().any(|it| it.name == *name));

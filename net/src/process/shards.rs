@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 
 use super::checks::{self, Failed, Note};
 use super::resolve;
-use crate::config::{BrokerConfig, Shown, placement};
+use crate::config::{BrokerConfig, ShardCount};
 use crate::limits::sizing::shards_max;
 
 /// The shards of a broker with these settings, on this machine.
@@ -19,24 +19,9 @@ pub fn count(config: &BrokerConfig) -> usize {
     count_for(config, std::thread::available_parallelism().map_or(1, NonZeroUsize::get))
 }
 
-/// Lets `shards` count the processors of `shards.cores`, if that is set.
-#[doc(hidden)]
-pub fn count_listed(config: &mut BrokerConfig, settings: &[Shown]) {
-    let listed = placement::cores(settings).len();
-    let shards = settings.iter().find(|it| it.name == "shards").and_then(|it| it.value.as_deref());
-    let count = match shards.map(str::trim) {
-        Some("all") => listed,
-        Some("half") => listed.div_ceil(2),
-        Some("auto") => listed.min(shards_max(config)),
-        _ => 0,
-    };
-    config.shards = NonZeroUsize::new(count).or(config.shards);
-}
-
-/// Confines this thread to those processors, and with it all threads that it starts.
-#[doc(hidden)]
-pub fn confine(settings: &[Shown]) -> Result<(), String> {
-    let (listed, me, mut set) = (placement::cores(settings), Pid::from_raw(0), CpuSet::new());
+/// Confines this thread to the processors of `shards.cores`, and with it all threads that it starts.
+pub fn confine(config: &BrokerConfig) -> Result<(), String> {
+    let (listed, me, mut set) = (&config.placement.cores, Pid::from_raw(0), CpuSet::new());
     if listed.is_empty() {
         return Ok(());
     }
@@ -57,13 +42,19 @@ pub fn confine(settings: &[Shown]) -> Result<(), String> {
 
 fn count_for(config: &BrokerConfig, cores: usize) -> usize {
     let is_loopback = |host| resolve(host, 0).is_ok_and(|address| address.ip().is_loopback());
+    let listed = config.placement.cores.len();
+    let cores = if listed > 0 { listed } else { cores };
     match config.shards {
-        Some(count) => count.get(),
+        ShardCount::Exactly(count) => count.get(),
+        ShardCount::All => cores,
+        ShardCount::Half => cores.div_ceil(2),
         // Its clients run on this machine, and need the other half.
-        None if config.listeners.iter().all(|it| is_loopback(&it.host)) => {
+        ShardCount::Auto
+            if listed == 0 && config.listeners.iter().all(|it| is_loopback(&it.host)) =>
+        {
             cores.div_ceil(2).min(shards_max(config))
         }
-        None => cores.min(shards_max(config)),
+        ShardCount::Auto => cores.min(shards_max(config)),
     }
 }
 
@@ -135,7 +126,7 @@ fn a_broker_for_other_machines_takes_all_cores() {
     }
     config.limits.memory_bytes = 512 << 20;
     assert_eq!(count_for(&config, 8), 2);
-    config.shards = NonZeroUsize::new(3);
+    config.shards = ShardCount::Exactly(NonZeroUsize::new(3).expect("it is not 0"));
     assert_eq!(count_for(&config, 8), 3);
 }
 
@@ -145,10 +136,8 @@ fn a_list_of_cores_confines_the_broker_and_counts_its_shards() {
     let with = |shards: &str, cores: String| {
         let flags =
             vec![("--test", "shards", shards.to_owned()), ("--test", "shards.cores", cores)];
-        let mut resolved = resolve(Inputs { flags, ..Inputs::default() }).expect("they are valid");
-        let settings = Vec::from_iter(resolved.shown());
-        count_listed(&mut resolved.config, &settings);
-        (count(&resolved.config), settings)
+        let config = resolve(Inputs { flags, ..Inputs::default() }).expect("they are valid").config;
+        (count(&config), config)
     };
     assert_eq!(["auto", "all", "half", "3"].map(|it| with(it, "8-13".into()).0), [6, 6, 3, 3]);
     let allowed = || {

@@ -11,7 +11,6 @@ use futures_lite::future;
 
 use crate::broker::shard::Options;
 use crate::broker::storage::progress;
-use crate::config::healing::HealingConfig;
 use crate::env::NetEnv;
 
 /// The watch over the directories.
@@ -33,8 +32,7 @@ impl Watched {
         fail: impl Fn(usize, String) + Clone + 'static,
     ) -> Rc<Watched> {
         let watched = Rc::new(Watched::default());
-        let (timeout, alone) =
-            (HealingConfig::of(&options.settings).stall_timeout, options.quorum.is_none());
+        let (timeout, alone) = (options.broker.healing.stall_timeout, options.quorum.is_none());
         let serves = options.broker.cluster.as_ref().is_none_or(|cluster| cluster.serves);
         let count = options.dirs.all.len();
         for at in 0..count + usize::from(options.dirs.metadata.is_some()) {

@@ -34,7 +34,7 @@ pub struct Report {
 pub fn run(resolved: &Resolved, now: i64) -> Report {
     let (config, mut report) = (&resolved.config, Report::default());
     let (settings, cluster) = (&config.security, config.cluster.as_ref());
-    let control = net::config::listeners::of_controller(config, &Vec::from_iter(resolved.shown()));
+    let control = net::config::listeners::of_controller(config);
     let hosts = net::config::listeners::advertised_hosts(config);
     for listener in config.listeners.iter().chain(&control) {
         let (name, host, port) = (&listener.name, &listener.host, listener.port);

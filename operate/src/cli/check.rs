@@ -54,11 +54,9 @@ fn machine(line: &Line) -> Outcome<(String, usize)> {
     let is_installed = file.as_deref() == Some(Path::new(INSTALLED));
     let machine = Machine("/".into());
     let (review, problems, mut sections) = match resolved {
-        Ok(mut resolved) => {
+        Ok(resolved) => {
             // The checks then see the processors that the broker would.
-            let settings = Vec::from_iter(resolved.shown());
-            net::process::shards::confine(&settings)?;
-            net::process::shards::count_listed(&mut resolved.config, &settings);
+            net::process::shards::confine(&resolved.config)?;
             let probes = output::progress("Timing flushes", |_| Probes::take(&resolved.config));
             let mut sections = examine(&machine, &resolved.config, &probes, is_installed);
             sections.extend(key_stores::examine(&resolved.config));

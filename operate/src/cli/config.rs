@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use net::config::Resolved;
-use net::config::store::StoreConfig;
 use net::limits::sizing::Sizing;
 use net::process;
 
@@ -127,10 +126,8 @@ impl Line {
 /// The limits of a broker on this machine, and its worst-case memory.
 fn memory(resolved: Resolved) -> String {
     let settings = Vec::from_iter(resolved.shown());
-    let store = StoreConfig::of(&settings);
     let mut config = resolved.config;
     process::memory::detect(&mut config);
-    process::shards::count_listed(&mut config, &settings);
     let sizing =
         Sizing::new(&config, process::shards::count(&config), process::memory::descriptors());
     sizing.fit(&mut config, &settings);
@@ -138,7 +135,7 @@ fn memory(resolved: Resolved) -> String {
     let limits = [
         ("memory.bytes", bytes(sizing.memory_bytes)),
         ("shards", units::count(sizing.shards)),
-        ("log.cache.bytes", bytes(sizing.cache_bytes(&config, &store))),
+        ("log.cache.bytes", bytes(sizing.cache_bytes(&config))),
         (
             "max.connections",
             units::count(sizing.connections_beside(&config, config.connections.max, 0)),
@@ -150,7 +147,7 @@ fn memory(resolved: Resolved) -> String {
         ("batch.decompressed.bytes.max", bytes(sizing.decompressed_bytes)),
         ("log.cleaner.dedupe.buffer.size", bytes(config.engine.dedupe_bytes)),
     ];
-    let uses = sizing.memory_uses(&config, &store);
+    let uses = sizing.memory_uses(&config);
     let total = ("all at once", uses.iter().map(|it| it.1).sum());
     let uses = uses.into_iter().chain([total]).map(|(name, most)| [name.to_owned(), bytes(most)]);
     let limits =

@@ -195,7 +195,8 @@ pub(super) fn rows(
 
 /// The decoder of one page, if the node has a registry and the visitor wants no raw format.
 fn decoder(visit: &Visit<'_>) -> std::result::Result<Option<Decoder>, String> {
-    let (url, file) = net::config::admin::schema_registry(&visit.console.node.settings);
+    let net::config::admin::RegistryConfig { url, client: file } =
+        &visit.console.node.config.registry;
     if url.is_none() && file.is_none() || !visit.request.field("format").is_empty() {
         return Ok(None);
     }

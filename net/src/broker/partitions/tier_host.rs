@@ -40,7 +40,7 @@ impl<E: NetEnv> ShardHost<E> {
         let (dynamic, known) = (self.cx.dynamic(), &mut *self.derived.borrow_mut());
         known.take_if(|it| !Rc::ptr_eq(&it.dynamic, &dynamic));
         let new = || Derived {
-            settings: config::tiering::in_force(&self.cx.options().settings, &dynamic),
+            settings: self.cx.options().broker.tiering.in_force(&dynamic),
             topic_defaults: Rc::new(config::topic::defaults(&dynamic.log)),
             dynamic,
         };

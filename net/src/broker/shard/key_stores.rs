@@ -5,30 +5,21 @@ use security::settings::Properties;
 use security::{Settings, stores};
 
 use crate::broker::options::Options;
-use crate::config::Shown;
 
 /// The stores among these dynamic settings, if the broker's configuration allows them.
-pub(crate) fn allowed(
-    security: &Settings,
-    settings: &[Shown],
-    dynamic: &Overrides,
-) -> Result<Properties, String> {
-    let files = settings
-        .iter()
-        .find(|it| it.name == stores::ALLOWED_FILES)
-        .and_then(|it| it.value.as_deref());
+pub(crate) fn allowed(security: &Settings, dynamic: &Overrides) -> Result<Properties, String> {
     let given = stores::among(dynamic);
-    stores::check(security, files.unwrap_or_default(), &given).map(|()| given)
+    stores::check(security, &security.allowed_store_files, &given).map(|()| given)
 }
 
 /// Whether a broker could use the stores of these dynamic settings. It reads them.
 pub(crate) fn check(options: &Options, dynamic: &Overrides) -> Result<(), String> {
-    options.security.check_stores(&allowed(&options.broker.security, &options.settings, dynamic)?)
+    options.security.check_stores(&allowed(&options.broker.security, dynamic)?)
 }
 
 /// Has new connections use the stores of these dynamic settings.
 pub(crate) fn apply(options: &Options, dynamic: &Overrides) {
-    let given = allowed(&options.broker.security, &options.settings, dynamic);
+    let given = allowed(&options.broker.security, dynamic);
     if let Err(why) = given.and_then(|given| options.security.set_stores(given)) {
         tracing::warn!("the previous key and trust stores stay in use: {why}");
     }

@@ -17,7 +17,6 @@ use futures_lite::future;
 
 use crate::broker::partitions::scrub;
 use crate::broker::shard::Shard;
-use crate::config::healing::HealingConfig;
 use crate::env::NetEnv;
 use crate::metrics::health::ScrubProgress;
 
@@ -126,7 +125,7 @@ pub(crate) fn start<E: NetEnv>(shard: &Shard<E>) {
 
 async fn run<E: NetEnv>(shard: &Shard<E>, at: usize) {
     let (env, dir, Wanted(wanted)) = (shard.env(), &shard.stores.dirs.all[at], shard.state());
-    let config = HealingConfig::of(&shard.options().settings);
+    let config = &shard.options().broker.healing;
     if dir.has_failed() {
         return;
     }

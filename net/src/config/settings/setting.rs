@@ -1,8 +1,11 @@
 //! One row of the table of settings: its allowed values, and how a value is checked and stored.
 
+use std::str::FromStr;
+use std::time::Duration;
+
 use engine::config::Kind;
 
-use crate::config::{BrokerConfig, Shown};
+use crate::config::BrokerConfig;
 
 /// One setting of the broker.
 pub struct Setting {
@@ -28,13 +31,10 @@ pub(in crate::config) enum Apply {
     Number(fn(&mut BrokerConfig, i64)),
     /// With yes or no.
     Flag(fn(&mut BrokerConfig, bool)),
-    /// With text, which may still be refused.
+    /// With text that has the allowed values, and may still be refused.
     Text(fn(&mut BrokerConfig, &str) -> Result<(), String>),
     /// Together with others ([`super::listeners`]).
     Together,
-    /// Not at all: [`BrokerConfig`] is released and takes no further field. The value is checked, and then read
-    /// with [`Setting::number_in`] or [`Setting::flag_in`].
-    Checked,
 }
 
 /// The allowed values of a setting.
@@ -86,46 +86,35 @@ impl Setting {
             (Apply::Number(fill), Values::Number(min, max)) => {
                 fill(config, number_within(text, min, max)?);
             }
-            (Apply::Checked, Values::Number(min, max)) => _ = number_within(text, min, max)?,
-            (Apply::Checked, Values::Flag) => _ = flag(text)?,
             (Apply::Flag(fill), Values::Flag) => fill(config, flag(text)?),
-            (Apply::Text(fill), Values::Text | Values::List) => fill(config, text)?,
+            (Apply::Text(fill), values) => {
+                if let Values::Number(min, max) = values {
+                    number_within(text, min, max)?;
+                }
+                fill(config, text)?;
+            }
             (Apply::Together, _) => (),
             _ => unreachable!("{} fills its field with another kind of value", self.name),
         }
         Ok(())
     }
-
-    /// Its value among resolved settings, or its default.
-    pub(in crate::config) fn value_in<T>(
-        &self,
-        settings: &[Shown],
-        parse: fn(&str) -> Result<T, String>,
-    ) -> T {
-        let text = settings.iter().find(|it| it.name == self.name).and_then(|it| it.value.as_ref());
-        let given = text.and_then(|text| parse(text).ok());
-        given.unwrap_or_else(|| parse(self.default).expect("a default is valid"))
-    }
-
-    pub(in crate::config) fn number_in(&self, settings: &[Shown]) -> i64 {
-        self.value_in(settings, number)
-    }
-
-    pub(in crate::config) fn flag_in(&self, settings: &[Shown]) -> bool {
-        self.value_in(settings, flag)
-    }
 }
 
 fn number_within(text: &str, min: i64, max: i64) -> Result<i64, String> {
-    match number(text)? {
+    match number::<i64>(text)? {
         number if (min..=max).contains(&number) => Ok(number),
         number => Err(format!("{number} is out of range; {}", Values::Number(min, max).describe())),
     }
 }
 
 /// A whole number.
-fn number(text: &str) -> Result<i64, String> {
+pub(in crate::config) fn number<T: FromStr>(text: &str) -> Result<T, String> {
     text.parse().map_err(|_| format!("`{text}` is not a whole number"))
+}
+
+/// A whole number of milliseconds.
+pub(in crate::config) fn duration(text: &str) -> Result<Duration, String> {
+    number(text).map(Duration::from_millis)
 }
 
 /// `true` or `false`, in any case, as Kafka reads them.
@@ -155,3 +144,37 @@ impl Setting {
         Setting { alias: Some(alias), ..self }
     }
 }
+
+/// Declares a part of [`BrokerConfig`] and its rows together. Each entry gives the row's constant, the field with its type and
+/// parser, and then the name, values, default, unit and description. The field takes its default and its documentation from those.
+macro_rules! section {
+    ($(#[$attribute:meta])* pub struct $section:ident in $place:ident {$(
+        $row:ident => $field:ident: $type:ty = $parse:expr,
+            $name:expr, $values:expr, $default:literal, $unit:literal, $sentence:literal;
+    )*}) => {
+        $(#[$attribute])*
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub struct $section {
+            $(#[doc = $sentence] pub $field: $type,)*
+        }
+
+        impl Default for $section {
+            fn default() -> $section {
+                $section { $($field: $parse($default).expect("a default is valid"),)* }
+            }
+        }
+
+        $(pub(super) const $row: $crate::config::settings::Setting = $crate::config::settings::row(
+            $name,
+            $values,
+            $default,
+            $unit,
+            $sentence,
+            $crate::config::settings::Apply::Text(|config, text| {
+                config.$place.$field = $parse(text)?;
+                Ok(())
+            }),
+        );)*
+    };
+}
+pub(in crate::config) use section;

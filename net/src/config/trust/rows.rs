@@ -96,15 +96,27 @@ pub static OF_NODE: &[Setting] = &[
         "",
         "JAAS file with a section KafkaServer; default: the -D option of this name in KAFKA_OPTS.",
     ),
-    list(
+    row(
         security::stores::ALLOWED_FILES,
+        Values::List,
+        "",
         "",
         "The key stores and trust stores that a client may give to this broker's listeners.",
+        Apply::Text(|config, text| {
+            config.security.allowed_store_files = text.into();
+            Ok(())
+        }),
     ),
-    list(
+    row(
         allowlist::FILES,
+        Values::List,
+        "",
         "",
         "The key stores, trust stores, keytabs, ticket caches and JAAS files that links may name.",
+        Apply::Text(|config, text| {
+            config.security.link_allowlist.allow(allowlist::FILES, text);
+            Ok(())
+        }),
     ),
     row(
         allowlist::URLS,
@@ -112,7 +124,8 @@ pub static OF_NODE: &[Setting] = &[
         "",
         "",
         "The token endpoints that links may name; a file: address is sent to the link's source.",
-        Apply::Text(|_, text| {
+        Apply::Text(|config, text| {
+            config.security.link_allowlist.allow(allowlist::URLS, text);
             let is_url =
                 |it: &str| ["file:", "https://", "http://"].iter().any(|s| it.starts_with(s));
             each_is(text, is_url, "file:PATH, https://HOST/PATH or http://HOST/PATH")
@@ -124,7 +137,10 @@ pub static OF_NODE: &[Setting] = &[
         "",
         "",
         "With kerberos, a link without a keytab may log in with the tickets of the node's process.",
-        Apply::Text(|_, text| each_is(text, |it| it == allowlist::KERBEROS, allowlist::KERBEROS)),
+        Apply::Text(|config, text| {
+            config.security.link_allowlist.allow(allowlist::CREDENTIALS, text);
+            each_is(text, |it| it == allowlist::KERBEROS, allowlist::KERBEROS)
+        }),
     ),
     refused("security.providers"),
     refused("client.quota.callback.class"),

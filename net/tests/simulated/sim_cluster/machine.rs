@@ -360,7 +360,7 @@ impl Machine {
         }
         // In one of three, they change between the journal and their segments all the time.
         if numbers.checkpoint_bytes.is_multiple_of(3) {
-            options.stores.routing = Routing::Random(Duration::from_millis(5));
+            options.broker.store.routing = Routing::Random(Duration::from_millis(5));
         }
         // In one of five, the disk's writes queue.
         if numbers.checkpoint_bytes.is_multiple_of(5) {

@@ -72,7 +72,7 @@ impl Limits {
         options.maintain_every = Duration::from_millis(random.between(50, 2_000));
         options.retain_every = options.maintain_every;
         if self.seed.is_multiple_of(3) {
-            options.stores.routing = engine::store::Routing::Random(Duration::from_millis(5));
+            options.broker.store.routing = engine::store::Routing::Random(Duration::from_millis(5));
         }
         options.requests_in_flight_max = random.between(2, 6) as usize;
         options.fetch_sessions_max = random.between(1, 4) as usize;
