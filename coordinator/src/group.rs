@@ -23,7 +23,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Bound;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::{Offset, ProducerId};
 use engine::time::Instant;
@@ -89,25 +89,25 @@ pub struct Hard {
 pub struct Soft {
     /// Classic groups with members or pending members. Each is in [`Hard::groups`], or its record
     /// is about to be applied.
-    live: BTreeMap<Rc<str>, Live>,
+    live: BTreeMap<Arc<str>, Live>,
     /// Consumer groups with members. Each is in [`Hard::groups`].
-    consumers: BTreeMap<Rc<str>, consumer::Soft>,
+    consumers: BTreeMap<Arc<str>, consumer::Soft>,
     /// The target assignments of share groups with members.
-    share_targets: BTreeMap<Rc<str>, share::members::Target>,
+    share_targets: BTreeMap<Arc<str>, share::members::Target>,
     /// Streams groups with members.
-    streams: BTreeMap<Rc<str>, streams::Live>,
+    streams: BTreeMap<Arc<str>, streams::Live>,
     /// The share and streams groups whose members have the longest session, until a heartbeat brings the group's own.
-    untimed: BTreeSet<Rc<str>>,
+    untimed: BTreeSet<Arc<str>>,
     /// The topics as the newest request showed them, and what is known of regular expressions.
     topics: View,
     /// The regular expressions of consumer groups, by group, where there are any …
-    patterns: BTreeMap<Rc<str>, Amount>,
+    patterns: BTreeMap<Arc<str>, Amount>,
     /// … and of all together.
     patterns_of_all: Amount,
     timers: Timers,
     sweep: Sweep,
     /// The last group that [`Machine::begin`] has taken up, while more may follow.
-    taken_up: Option<Rc<str>>,
+    taken_up: Option<Arc<str>>,
 }
 
 /// Longest name in a request, such as a group's, in bytes. The name still fits in the log with a
@@ -415,7 +415,7 @@ fn until_full<Q, A>(
 
 impl Soft {
     /// A group's name, shared with its live state: each timer holds it.
-    fn name(&self, group: &str) -> Rc<str> {
+    fn name(&self, group: &str) -> Arc<str> {
         self.live.get_key_value(group).map_or_else(|| group.into(), |(name, _)| name.clone())
     }
 
@@ -438,7 +438,7 @@ impl Soft {
 
 fn context<'a>(
     seen: Observed<'a, Groups>,
-    group: Rc<str>,
+    group: Arc<str>,
     timers: &'a mut Timers,
     out: &'a mut Outcome<Groups>,
 ) -> ClassicContext<'a> {

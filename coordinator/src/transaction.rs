@@ -27,7 +27,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::ids::{Offset, ProducerEpoch};
@@ -60,7 +60,7 @@ pub use mutant::Mutant;
 pub enum Transactions {}
 
 /// The state that the log stores: every transactional id.
-pub type Hard = BTreeMap<Rc<str>, Rc<Transaction>>;
+pub type Hard = BTreeMap<Arc<str>, Arc<Transaction>>;
 
 /// The state that is lost when the machine stops.
 #[derive(Default)]
@@ -68,16 +68,16 @@ pub struct Soft {
     timers: Timers<Alarm>,
     /// The previous epoch of each producer that continued after an error. A producer that missed
     /// the response retries with it.
-    before: BTreeMap<Rc<str>, ProducerEpoch>,
+    before: BTreeMap<Arc<str>, ProducerEpoch>,
     /// The last id that the sweep has looked at, while it is under way.
-    swept: Option<Rc<str>>,
+    swept: Option<Arc<str>>,
 }
 
 /// The kinds of alarm.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Alarm {
     /// The transaction of this id has lasted for its timeout.
-    Timeout(Rc<str>),
+    Timeout(Arc<str>),
     /// The check for expired ids is due.
     Sweep,
 }
@@ -235,7 +235,12 @@ impl Footprint for Transactions {
 impl Soft {
     /// Sets the alarm for a transaction's timeout. A machine that takes over counts from when the
     /// transaction began, by the wall clock.
-    fn watch(&mut self, seen: Observed<'_, Transactions>, id: &Rc<str>, transaction: &Transaction) {
+    fn watch(
+        &mut self,
+        seen: Observed<'_, Transactions>,
+        id: &Arc<str>,
+        transaction: &Transaction,
+    ) {
         let timeout = Duration::from_millis(transaction.timeout_ms.max(0).unsigned_abs().into());
         let begun = transaction.started.unwrap_or(transaction.updated);
         let passed = Duration::from_millis(seen.at.wall.millis_since(begun));
@@ -245,6 +250,6 @@ impl Soft {
 }
 
 /// Records `transaction` as the new state of `id`.
-fn remember(id: &Rc<str>, transaction: Transaction, out: &mut Outcome<Transactions>) {
-    out.record(Record::Transaction(id.clone(), Some(Rc::new(transaction))));
+fn remember(id: &Arc<str>, transaction: Transaction, out: &mut Outcome<Transactions>) {
+    out.record(Record::Transaction(id.clone(), Some(Arc::new(transaction))));
 }

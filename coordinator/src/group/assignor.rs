@@ -6,12 +6,12 @@
 //! deterministic: the same input gives the same output on every broker.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::{PartitionIndex, TopicId};
 
 /// The topics of one or several members.
-type Subscribed = Rc<BTreeSet<TopicId>>;
+type Subscribed = Arc<BTreeSet<TopicId>>;
 
 mod heterogeneous;
 mod homogeneous;

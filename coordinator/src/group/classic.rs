@@ -13,7 +13,7 @@
 //! case. A group without live state is empty or does not exist.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::mutants::armed;
 use engine::time::Timestamp;
@@ -76,14 +76,14 @@ pub struct Live {
     /// The generation's protocol.
     protocol: Option<String>,
     /// The member that assigns; there is one whenever there are members.
-    leader: Option<Rc<str>>,
+    leader: Option<Arc<str>>,
     members: Members,
     /// Static members by their instance: exactly the members with one.
-    statics: BTreeMap<String, Rc<str>>,
+    statics: BTreeMap<String, Arc<str>>,
     /// Ids that were given out and not used yet. None is a member's.
     pending: PendingIds,
     /// Members that have not asked for this generation's assignment yet.
-    pending_sync: BTreeSet<Rc<str>>,
+    pending_sync: BTreeSet<Arc<str>>,
     /// The topics that the members consume in the current generation; `None`: unknown.
     subscribed: Option<Subscribed>,
     /// Set while a group that was empty waits for more members.
@@ -132,7 +132,7 @@ impl Live {
             ..Live::new(Timestamp::NONE)
         };
         for member in &value.members {
-            let id: Rc<str> = member.id.as_str().into();
+            let id: Arc<str> = member.id.as_str().into();
             if let Some(instance) = &member.instance {
                 live.statics.insert(instance.clone(), id.clone());
             }
@@ -148,7 +148,7 @@ impl Live {
 
     /// The group's record.
     pub(super) fn to_value(&self) -> ClassicValue {
-        let member = |(id, member): (&Rc<str>, &Member)| MemberValue {
+        let member = |(id, member): (&Arc<str>, &Member)| MemberValue {
             id: id.to_string(),
             instance: member.instance.clone(),
             client_id: member.client_id.clone(),
@@ -189,12 +189,12 @@ impl Live {
     }
 
     /// Its members by id.
-    pub(super) fn members(&self) -> &BTreeMap<Rc<str>, Member> {
+    pub(super) fn members(&self) -> &BTreeMap<Arc<str>, Member> {
         &self.members
     }
 
     /// The id of the member with this `group.instance.id`.
-    pub(super) fn static_member(&self, instance: &str) -> Option<&Rc<str>> {
+    pub(super) fn static_member(&self, instance: &str) -> Option<&Arc<str>> {
         self.statics.get(instance)
     }
 
@@ -279,7 +279,7 @@ impl Live {
     }
 
     /// Adds a member.
-    fn add(&mut self, id: Rc<str>, member: Member, kind: String) {
+    fn add(&mut self, id: Arc<str>, member: Member, kind: String) {
         if let Some(instance) = &member.instance {
             let before = self.statics.insert(instance.clone(), id.clone());
             assert!(

@@ -23,7 +23,7 @@
 //! * **EveryoneIsServed**: once faults end, everybody has the target assignment, which is whole.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::{PartitionIndex, TopicId};
 use engine::time::Timestamp;
@@ -76,18 +76,18 @@ pub struct ConsumerGroup {
     topics_hash: i64,
     created: Option<Timestamp>,
     target_epoch: i32,
-    members: BTreeMap<Rc<str>, Rc<MemberValue>>,
-    currents: BTreeMap<Rc<str>, Rc<Current>>,
-    targets: BTreeMap<Rc<str>, Rc<Partitions>>,
-    patterns: BTreeMap<Rc<str>, Rc<PatternValue>>,
+    members: BTreeMap<Arc<str>, Arc<MemberValue>>,
+    currents: BTreeMap<Arc<str>, Arc<Current>>,
+    targets: BTreeMap<Arc<str>, Arc<Partitions>>,
+    patterns: BTreeMap<Arc<str>, Arc<PatternValue>>,
     /// How many members subscribe to each regular expression. Follows from `members`.
-    pattern_users: BTreeMap<Rc<str>, usize>,
+    pattern_users: BTreeMap<Arc<str>, usize>,
     /// By `group.instance.id`, which member it is. Follows from `members`.
-    instances: BTreeMap<Rc<str>, Rc<str>>,
+    instances: BTreeMap<Arc<str>, Arc<str>>,
     /// How many members own or are revoking each partition. Derived from `currents`. At most one,
     /// except during replay of a compacted log, which may lack the record that released a partition
     /// (KAFKA-19862).
-    owners: BTreeMap<TopicId, Rc<BTreeMap<PartitionIndex, u32>>>,
+    owners: BTreeMap<TopicId, Arc<BTreeMap<PartitionIndex, u32>>>,
 }
 
 /// The state of a group (KIP-848).
@@ -155,12 +155,12 @@ impl ConsumerGroup {
         }
     }
 
-    fn change_member(&mut self, id: &Rc<str>, mut value: Option<Rc<MemberValue>>) {
+    fn change_member(&mut self, id: &Arc<str>, mut value: Option<Arc<MemberValue>>) {
         // Equal lists are kept once, so that they are compared by their address from now on.
         if let Some(member) = &mut value
             && let Some(like) = self.members.values().find(|other| other.topics == member.topics)
         {
-            Rc::make_mut(member).topics = like.topics.clone();
+            Arc::make_mut(member).topics = like.topics.clone();
         }
         if let Some(text) = self.members.get(id).and_then(|member| member.pattern.clone())
             && let Some(count @ 2..) = self.pattern_users.remove(&text)
@@ -182,7 +182,7 @@ impl ConsumerGroup {
         replace(&mut self.members, id, value);
     }
 
-    fn change_current(&mut self, id: &Rc<str>, value: Option<Rc<Current>>) {
+    fn change_current(&mut self, id: &Arc<str>, value: Option<Arc<Current>>) {
         if let Some(before) = self.currents.get(id).cloned() {
             self.count_owners(&before, |count| count.saturating_sub(1));
         }
@@ -194,7 +194,7 @@ impl ConsumerGroup {
 
     fn count_owners(&mut self, current: &Current, change: impl Fn(u32) -> u32) {
         for (topic, partitions) in current.assigned.iter().chain(&current.revoking) {
-            let counts = Rc::make_mut(self.owners.entry(*topic).or_default());
+            let counts = Arc::make_mut(self.owners.entry(*topic).or_default());
             for partition in partitions.keys() {
                 match change(counts.get(partition).copied().unwrap_or_default()) {
                     0 => _ = counts.remove(partition),
@@ -218,12 +218,12 @@ impl ConsumerGroup {
     }
 
     /// Its members, by id.
-    pub fn members(&self) -> impl ExactSizeIterator<Item = (&Rc<str>, &Rc<MemberValue>)> {
+    pub fn members(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Arc<MemberValue>)> {
         self.members.iter()
     }
 
     /// A member's metadata and subscription.
-    pub fn member(&self, id: &str) -> Option<&Rc<MemberValue>> {
+    pub fn member(&self, id: &str) -> Option<&Arc<MemberValue>> {
         self.members.get(id)
     }
 
@@ -244,23 +244,23 @@ impl ConsumerGroup {
     }
 
     /// The member that has this `group.instance.id`.
-    pub fn static_member(&self, instance: &str) -> Option<&Rc<str>> {
+    pub fn static_member(&self, instance: &str) -> Option<&Arc<str>> {
         self.instances.get(instance)
     }
 
     /// A member's current assignment. A new member's is empty, in epoch 0.
-    pub fn current(&self, id: &str) -> Rc<Current> {
-        self.currents.get(id).cloned().unwrap_or_else(|| Rc::new(Current::new(JOIN_EPOCH)))
+    pub fn current(&self, id: &str) -> Arc<Current> {
+        self.currents.get(id).cloned().unwrap_or_else(|| Arc::new(Current::new(JOIN_EPOCH)))
     }
 
     /// A member's target assignment.
-    pub fn target(&self, id: &str) -> Rc<Partitions> {
+    pub fn target(&self, id: &str) -> Arc<Partitions> {
         self.targets.get(id).cloned().unwrap_or_default()
     }
 
     /// The group's state.
     pub fn state(&self) -> State {
-        let is_there = |id: &Rc<str>| {
+        let is_there = |id: &Arc<str>| {
             let current = self.current(id);
             current.state == MemberState::Stable && current.epoch == self.target_epoch
         };
@@ -330,7 +330,7 @@ fn without_epochs(assigned: &Assigned) -> Partitions {
     assigned.iter().map(plain).collect()
 }
 
-fn replace<T>(map: &mut BTreeMap<Rc<str>, T>, key: &Rc<str>, value: Option<T>) {
+fn replace<T>(map: &mut BTreeMap<Arc<str>, T>, key: &Arc<str>, value: Option<T>) {
     match value {
         Some(value) => _ = map.insert(key.clone(), value),
         None => _ = map.remove(key),

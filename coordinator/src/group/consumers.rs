@@ -1,7 +1,6 @@
 //! Consumer groups in the machine: routes requests, applies their effects, and converts between the
 //! two protocols. A consumer group's own decisions are in [`super::consumer`].
 
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ use crate::machine::{Observed, Outcome, Token};
 const TOPICS_PAUSE: Duration = Duration::from_secs(1);
 
 /// The consumer group of this name.
-pub(super) fn find<'a>(hard: &'a Hard, name: &str) -> Option<(&'a Rc<str>, &'a ConsumerGroup)> {
+pub(super) fn find<'a>(hard: &'a Hard, name: &str) -> Option<(&'a Arc<str>, &'a ConsumerGroup)> {
     match hard.groups.find(name)? {
         (name, Group::Consumer(group)) => Some((name, group)),
         (_, Group::Classic(_)) => None,
@@ -68,7 +67,7 @@ impl Soft {
     }
 
     /// Counts the regular expressions of a group.
-    fn count_patterns(&mut self, group: &Rc<str>, now: Amount) {
+    fn count_patterns(&mut self, group: &Arc<str>, now: Amount) {
         let before = match now == Amount::default() {
             true => self.patterns.remove(group),
             false => self.patterns.insert(group.clone(), now),
@@ -111,7 +110,7 @@ impl Soft {
     }
 
     /// Goes on watching the members of a consumer group; forgets it if there are none.
-    fn watch(&mut self, name: Rc<str>, life: consumer::Soft) {
+    fn watch(&mut self, name: Arc<str>, life: consumer::Soft) {
         let alarm = Alarm::Consumer(name.clone());
         let patterns = life.deadline().map(|_| life.patterns());
         self.count_patterns(&name, patterns.unwrap_or_default());
@@ -131,7 +130,7 @@ impl Soft {
     fn keep(
         &mut self,
         seen: Observed<'_, Groups>,
-        name: Rc<str>,
+        name: Arc<str>,
         life: consumer::Soft,
         effects: Effects,
         out: &mut Outcome<Groups>,
@@ -157,7 +156,7 @@ impl Soft {
 pub(super) fn take_up(
     seen: Observed<'_, Groups>,
     soft: &mut Soft,
-    name: &Rc<str>,
+    name: &Arc<str>,
     group: &ConsumerGroup,
 ) {
     let mut life = consumer::Soft::default();
@@ -174,7 +173,7 @@ pub(super) fn take_up(
 pub(super) fn on_alarm(
     seen: Observed<'_, Groups>,
     soft: &mut Soft,
-    name: &Rc<str>,
+    name: &Arc<str>,
     out: &mut Outcome<Groups>,
 ) {
     let Some((name, group)) = find(seen.hard, name) else { return };
@@ -232,7 +231,7 @@ pub(super) fn decide_heartbeat(
 fn stay(
     seen: Observed<'_, Groups>,
     soft: &mut Soft,
-    name: &Rc<str>,
+    name: &Arc<str>,
     group: &ConsumerGroup,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
@@ -250,8 +249,8 @@ fn stay(
 fn begin(
     seen: Observed<'_, Groups>,
     soft: &mut Soft,
-    name: Rc<str>,
-    classic: Option<&Rc<ClassicValue>>,
+    name: Arc<str>,
+    classic: Option<&Arc<ClassicValue>>,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
 ) -> Result<HeartbeatReply, Fault> {
@@ -272,7 +271,7 @@ fn begin(
 fn upgrade(
     seen: Observed<'_, Groups>,
     soft: &mut Soft,
-    name: &Rc<str>,
+    name: &Arc<str>,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
 ) -> Result<HeartbeatReply, Fault> {
@@ -312,7 +311,7 @@ fn upgrade(
 pub(super) fn decide_join(
     seen: Observed<'_, Groups>,
     soft: &mut Soft,
-    (name, group): (&Rc<str>, &ConsumerGroup),
+    (name, group): (&Arc<str>, &ConsumerGroup),
     join: Join,
     out: &mut Outcome<Groups>,
 ) -> Joined {
@@ -358,7 +357,7 @@ pub(super) fn decide_join(
 pub(super) fn decide_sync(
     seen: Observed<'_, Groups>,
     soft: &mut Soft,
-    (name, group): (&Rc<str>, &ConsumerGroup),
+    (name, group): (&Arc<str>, &ConsumerGroup),
     sync: Sync,
 ) -> Result<Synced, GroupFault> {
     if sync.protocol_type.as_deref().is_some_and(|kind| kind != CONSUMER) {
@@ -382,7 +381,7 @@ pub(super) fn decide_sync(
 pub(super) fn decide_classic_heartbeat(
     seen: Observed<'_, Groups>,
     soft: &mut Soft,
-    (name, group): (&Rc<str>, &ConsumerGroup),
+    (name, group): (&Arc<str>, &ConsumerGroup),
     beat: request::Heartbeat,
 ) -> Result<(), GroupFault> {
     let present = consumer::classic::Present {
@@ -402,7 +401,7 @@ pub(super) fn decide_classic_heartbeat(
 pub(super) fn decide_leave(
     seen: Observed<'_, Groups>,
     soft: &mut Soft,
-    (name, group): (&Rc<str>, &ConsumerGroup),
+    (name, group): (&Arc<str>, &ConsumerGroup),
     leave: Leave,
     out: &mut Outcome<Groups>,
 ) -> Vec<Left> {

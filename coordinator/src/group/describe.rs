@@ -1,6 +1,6 @@
 //! DescribeGroups, ListGroups and DeleteGroups.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::classic::member::Member;
 use super::classic::{CONSUMER, Live, Phase};
@@ -31,7 +31,7 @@ pub(super) fn describe(hard: &Hard, soft: &Soft, name: String) -> Described {
     let (state, protocol_type) = standing(group, soft.live.get(&*name));
     let stable = soft.live.get(&*name).filter(|live| live.phase() == Phase::Stable);
     let protocol = stable.and_then(Live::protocol);
-    let member = |(id, member): (&Rc<str>, &Member)| DescribedMember {
+    let member = |(id, member): (&Arc<str>, &Member)| DescribedMember {
         id: id.to_string(),
         instance: member.instance.clone(),
         client_id: member.client_id.clone(),
@@ -136,7 +136,7 @@ pub(super) fn delete(
     match group {
         Group::Classic(_) => records.push(Record::Classic(name.into(), None)),
         Group::Consumer(_) => {
-            let name: Rc<str> = name.into();
+            let name: Arc<str> = name.into();
             let gone = |change| consumer::Record { group: name.clone(), change };
             records.extend(changes.into_iter().map(gone).map(Record::Consumer));
         }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::{LeaderEpoch, TopicId};
 use engine::time::Timestamp;
@@ -35,7 +35,7 @@ fn metadata_bytes(metadata: &str) -> usize {
 /// The committed offsets of one partition's groups.
 #[derive(Clone, Default)]
 pub struct OffsetTable {
-    groups: BTreeMap<Rc<str>, OfGroup>,
+    groups: BTreeMap<Arc<str>, OfGroup>,
     group_numbers: Numbers,
     topics: Names,
     committed: BTreeMap<Spot, Committed>,
@@ -119,7 +119,7 @@ impl Committed {
 
 impl OffsetTable {
     /// Remembers an offset.
-    pub(super) fn put(&mut self, group: &Rc<str>, topic: &str, partition: i32, of: &OffsetValue) {
+    pub(super) fn put(&mut self, group: &Arc<str>, topic: &str, partition: i32, of: &OffsetValue) {
         let group = self.groups.entry(group.clone()).or_insert_with(|| {
             let is_used = |it| self.committed.range(Spot::of_group(it)).next().is_some();
             OfGroup { number: self.group_numbers.take(is_used), count: 0, bytes: 0 }
@@ -187,7 +187,7 @@ impl OffsetTable {
     pub fn of_group<'a>(
         &'a self,
         group: &str,
-    ) -> impl Iterator<Item = (&'a Rc<str>, i32, &'a Committed)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a Arc<str>, i32, &'a Committed)> + use<'a> {
         self.of_group_after(group, None)
     }
 
@@ -197,7 +197,7 @@ impl OffsetTable {
         &'a self,
         group: &str,
         after: Option<(&str, i32)>,
-    ) -> impl Iterator<Item = (&'a Rc<str>, i32, &'a Committed)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a Arc<str>, i32, &'a Committed)> + use<'a> {
         let range = self.number(group).map(|group| {
             let after = after.and_then(|(topic, partition)| {
                 Some(Spot { group, topic: self.topics.number(topic)?, partition })

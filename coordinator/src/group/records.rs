@@ -11,7 +11,7 @@
 //! version 3 show nothing then (seen with prometheus-kafka-consumer-group-exporter 0.5.5). So here the
 //! id follows the last field of version 3, where those readers and Kafka's own do not look.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::{LeaderEpoch, TopicId};
 use engine::time::Timestamp;
@@ -30,7 +30,7 @@ pub enum Record {
     /// A committed offset, or its tombstone.
     Offset(OffsetKey, Option<OffsetValue>),
     /// A classic group as of its newest generation, or its tombstone.
-    Classic(String, Option<Rc<ClassicValue>>),
+    Classic(String, Option<Arc<ClassicValue>>),
     /// A record of a consumer group.
     Consumer(consumer::Record),
     /// A record of a share group.
@@ -102,9 +102,9 @@ pub struct MemberValue {
     /// How long it may be silent, in milliseconds.
     pub session_ms: i32,
     /// Its metadata for the group's protocol.
-    pub subscription: Rc<[u8]>,
+    pub subscription: Arc<[u8]>,
     /// Its assignment from the leader.
-    pub assignment: Rc<[u8]>,
+    pub assignment: Arc<[u8]>,
 }
 
 /// Why a record of a known type cannot be read.
@@ -314,7 +314,7 @@ impl Stored for Record {
             }
             2 => {
                 let value = value.map(ClassicValue::load).transpose()?;
-                Record::Classic(key.string()?.into(), value.map(Rc::new))
+                Record::Classic(key.string()?.into(), value.map(Arc::new))
             }
             _ if share::records::Record::knows(kind) => {
                 Record::Share(share::records::Record::load(whole, value)?)

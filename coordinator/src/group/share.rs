@@ -22,7 +22,7 @@
 //! * **Bounded**: a window exceeds its limit by one batch at most.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::{TopicId, TopicPartition};
 
@@ -50,7 +50,7 @@ pub const TYPE_NAME: &str = "share";
 pub const NAME_BYTES_MAX: usize = 512;
 
 /// All share groups of a machine. Their names are in no other table of groups.
-pub type ShareGroups = BTreeMap<Rc<str>, ShareGroup>;
+pub type ShareGroups = BTreeMap<Arc<str>, ShareGroup>;
 
 /// The stored state of a share group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub struct ShareGroup {
     /// Rises when members, subscriptions or their topics change.
     pub epoch: i32,
     /// By id.
-    pub members: BTreeMap<Rc<str>, Member>,
+    pub members: BTreeMap<Arc<str>, Member>,
     /// The topics that it has been assigned. Only their partitions can be opened.
     pub topics: BTreeMap<TopicId, TopicState>,
     /// The partitions that were opened or reset.
@@ -226,7 +226,7 @@ impl Request {
 /// The group that a request is about, with the means to change it.
 struct Decision<'a> {
     seen: Observed<'a, Groups>,
-    name: Rc<str>,
+    name: Arc<str>,
     group: Option<&'a ShareGroup>,
     out: &'a mut Outcome<Groups>,
 }

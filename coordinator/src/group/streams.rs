@@ -15,7 +15,6 @@
 //! * **Converges**: once faults end, each task has an owner, and each stateful one its standbys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::sync::Arc;
 
 use engine::time::Instant;
@@ -119,13 +118,13 @@ pub struct StreamsGroup {
     /// Its topology.
     pub topology: Arc<Topology>,
     /// Its members, by id.
-    pub members: BTreeMap<Rc<str>, Member>,
+    pub members: BTreeMap<Arc<str>, Member>,
     /// The epoch and the tasks of each.
-    pub current: BTreeMap<Rc<str>, Current>,
+    pub current: BTreeMap<Arc<str>, Current>,
 }
 
 /// All streams groups of a machine.
-pub type StreamsGroups = BTreeMap<Rc<str>, StreamsGroup>;
+pub type StreamsGroups = BTreeMap<Arc<str>, StreamsGroup>;
 
 /// Positions in changelogs, summed for each task.
 pub type TaskOffsets = BTreeMap<Task, i64>;
@@ -134,17 +133,17 @@ pub type TaskOffsets = BTreeMap<Task, i64>;
 #[derive(Default)]
 pub(super) struct Live {
     /// The topology's plan, and the [version](super::consumer::topics::Topics::changed) of the topics that it is for.
-    plan: Option<(i64, Rc<Plan>)>,
+    plan: Option<(i64, Arc<Plan>)>,
     /// The tasks and the number of standbys that the group's epoch stands for.
-    wanted: Option<(Rc<Plan>, usize)>,
+    wanted: Option<(Arc<Plan>, usize)>,
     target: Option<Target>,
     /// The end of the initial rebalance delay.
     delayed_until: Instant,
     /// The member that has asked all to shut down.
-    shutdown_by: Option<Rc<str>>,
+    shutdown_by: Option<Arc<str>>,
     /// Changes with the endpoints and their tasks. It begins at random, so that members notice a new coordinator.
     endpoints_epoch: i32,
-    reports: BTreeMap<Rc<str>, Report>,
+    reports: BTreeMap<Arc<str>, Report>,
     /// Why the last attempt to create its internal topics has failed.
     creation_error: Option<String>,
 }
@@ -152,7 +151,7 @@ pub(super) struct Live {
 struct Target {
     epoch: i32,
     computed_at: Instant,
-    tasks: BTreeMap<Rc<str>, Tasks>,
+    tasks: BTreeMap<Arc<str>, Tasks>,
 }
 
 /// The soft state of a member.
@@ -250,12 +249,12 @@ impl StreamsGroup {
     }
 
     /// The records that remove it, if it has no members.
-    pub(super) fn tombstones(name: &Rc<str>) -> [super::Record; 2] {
+    pub(super) fn tombstones(name: &Arc<str>) -> [super::Record; 2] {
         [Change::Topology(None), Change::Epochs(None)].map(|change| record(name, change))
     }
 }
 
-fn record(group: &Rc<str>, change: Change) -> super::Record {
+fn record(group: &Arc<str>, change: Change) -> super::Record {
     super::Record::Streams(Record { group: group.clone(), change })
 }
 
@@ -285,7 +284,7 @@ impl Request {
 }
 
 /// The streams group of this name. A release without streams groups may have given the name to another type.
-pub(super) fn find<'a>(hard: &'a Hard, name: &str) -> Option<(&'a Rc<str>, &'a StreamsGroup)> {
+pub(super) fn find<'a>(hard: &'a Hard, name: &str) -> Option<(&'a Arc<str>, &'a StreamsGroup)> {
     let found = hard.streams.get_key_value(name)?;
     matches!(hard.groups.get(name), Some(Group::Classic(None))).then_some(found)
 }
@@ -338,7 +337,7 @@ pub(super) fn name_conflict(hard: &Hard, request: &request::Request) -> Option<r
 
 /// Applies a record. After compaction a group's records may come in any order.
 pub(super) fn apply(hard: &mut Hard, Record { group: name, change }: &Record) {
-    fn put<V: Clone>(map: &mut BTreeMap<Rc<str>, V>, id: &Rc<str>, value: &Option<V>) {
+    fn put<V: Clone>(map: &mut BTreeMap<Arc<str>, V>, id: &Arc<str>, value: &Option<V>) {
         match value {
             Some(value) => map.insert(id.clone(), value.clone()),
             None => map.remove(id),

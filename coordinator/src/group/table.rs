@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::consumer::ConsumerGroup;
 use super::consumer::records::Change;
@@ -13,7 +13,7 @@ use super::records::ClassicValue;
 #[derive(Clone, Copy, Debug)]
 pub enum Group<'a> {
     /// A group of the classic protocol; or, without a value, one that only committed offsets.
-    Classic(Option<&'a Rc<ClassicValue>>),
+    Classic(Option<&'a Arc<ClassicValue>>),
     /// A group of the consumer protocol.
     Consumer(&'a ConsumerGroup),
 }
@@ -30,18 +30,18 @@ impl Group<'_> {
 
 /// Every group that is there.
 #[derive(Clone, Default, Debug)]
-pub struct GroupTable(BTreeMap<Rc<str>, Entry>);
+pub struct GroupTable(BTreeMap<Arc<str>, Entry>);
 
 /// `None`: it only committed offsets.
-type Entry = Option<Rc<Kind>>;
+type Entry = Option<Arc<Kind>>;
 
 #[derive(Clone, Debug)]
 enum Kind {
-    Classic(Rc<ClassicValue>),
+    Classic(Arc<ClassicValue>),
     Consumer(Box<ConsumerGroup>),
 }
 
-fn seen<'a>((name, slot): (&'a Rc<str>, &'a Entry)) -> (&'a Rc<str>, Group<'a>) {
+fn seen<'a>((name, slot): (&'a Arc<str>, &'a Entry)) -> (&'a Arc<str>, Group<'a>) {
     let group = match slot.as_deref() {
         None => Group::Classic(None),
         Some(Kind::Classic(value)) => Group::Classic(Some(value)),
@@ -57,7 +57,7 @@ impl GroupTable {
     }
 
     /// The group of this name, and the name as it is kept.
-    pub fn find(&self, name: &str) -> Option<(&Rc<str>, Group<'_>)> {
+    pub fn find(&self, name: &str) -> Option<(&Arc<str>, Group<'_>)> {
         self.0.get_key_value(name).map(seen)
     }
 
@@ -67,7 +67,7 @@ impl GroupTable {
     }
 
     /// All of them, by name.
-    pub fn iter(&self) -> impl Iterator<Item = (&Rc<str>, Group<'_>)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, Group<'_>)> {
         self.0.iter().map(seen)
     }
 
@@ -75,16 +75,16 @@ impl GroupTable {
     pub(super) fn iter_from<'a>(
         &'a self,
         from: Bound<&str>,
-    ) -> impl Iterator<Item = (&'a Rc<str>, Group<'a>)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a Arc<str>, Group<'a>)> + use<'a> {
         self.0.range::<str, _>((from, Bound::Unbounded)).map(seen)
     }
 
     /// The name of a group that committed offsets: one that is there, or a new one.
-    pub(super) fn name_of(&mut self, name: &str) -> Rc<str> {
+    pub(super) fn name_of(&mut self, name: &str) -> Arc<str> {
         match self.0.get_key_value(name) {
             Some((name, _)) => name.clone(),
             None => {
-                let name: Rc<str> = name.into();
+                let name: Arc<str> = name.into();
                 self.0.insert(name.clone(), None);
                 name
             }
@@ -96,10 +96,10 @@ impl GroupTable {
     pub(super) fn apply_classic(
         &mut self,
         name: &str,
-        value: Option<&Rc<ClassicValue>>,
+        value: Option<&Arc<ClassicValue>>,
         has_offsets: bool,
     ) {
-        let slot = value.map(|value| Rc::new(Kind::Classic(value.clone())));
+        let slot = value.map(|value| Arc::new(Kind::Classic(value.clone())));
         match (self.0.get_mut(name), value) {
             (Some(Some(kind)), None) if matches!(**kind, Kind::Consumer(_)) => {}
             (Some(there), _) if value.is_some() || has_offsets => *there = slot,
@@ -111,13 +111,13 @@ impl GroupTable {
 
     /// Applies a record of a consumer group. Tombstones do not affect a classic group, for the same
     /// reason. The name stays if it has offsets.
-    pub(super) fn apply_consumer(&mut self, name: &Rc<str>, change: &Change, has_offsets: bool) {
+    pub(super) fn apply_consumer(&mut self, name: &Arc<str>, change: &Change, has_offsets: bool) {
         let there = self.0.get_mut(name);
         let is_there = there.is_some();
         if let Some(Some(kind)) = there
             && matches!(**kind, Kind::Consumer(_))
         {
-            let Kind::Consumer(group) = Rc::make_mut(kind) else { unreachable!("just looked") };
+            let Kind::Consumer(group) = Arc::make_mut(kind) else { unreachable!("just looked") };
             let mut slot = Some(std::mem::take(&mut **group));
             ConsumerGroup::apply(&mut slot, change);
             match slot {
@@ -130,7 +130,7 @@ impl GroupTable {
         let mut slot = None;
         ConsumerGroup::apply(&mut slot, change);
         if let Some(group) = slot {
-            let slot = Some(Rc::new(Kind::Consumer(Box::new(group))));
+            let slot = Some(Arc::new(Kind::Consumer(Box::new(group))));
             match is_there {
                 true => *self.0.get_mut(name).expect("just looked") = slot,
                 false => _ = self.0.insert(name.clone(), slot),

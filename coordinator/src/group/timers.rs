@@ -1,26 +1,26 @@
 //! The alarms of groups. Soft state: a machine that takes over sets them again.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// The kinds of alarm.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Alarm {
     /// The session of a member or pending member has expired: group and member.
-    Session(Rc<str>, Rc<str>),
+    Session(Arc<str>, Arc<str>),
     /// The time to join is over.
-    Join(Rc<str>),
+    Join(Arc<str>),
     /// The time to ask for assignments is over.
-    Sync(Rc<str>),
+    Sync(Arc<str>),
     /// Something is due for a member of this consumer group.
-    Consumer(Rc<str>),
+    Consumer(Arc<str>),
     /// Something is to be swept: offsets that expired or whose topic is gone.
     Sweep,
     /// The session of a share group's member has expired: group and member.
-    ShareSession(Rc<str>, Rc<str>),
+    ShareSession(Arc<str>, Arc<str>),
     /// Share groups may have state of deleted topics.
     ShareSweep,
     /// A streams group's member is out of time: group and member.
-    StreamsMember(Rc<str>, Rc<str>),
+    StreamsMember(Arc<str>, Arc<str>),
 }
 
 /// All pending alarms of groups.

@@ -1,7 +1,7 @@
 //! How transactions end: EndTxn, the fence that aborts them, and their completion. Kafka:
 //! `TransactionCoordinator.endTransaction`.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::mutants::armed;
 
@@ -81,7 +81,7 @@ pub(super) fn end(
 pub(super) fn fence(
     seen: Observed<'_, Transactions>,
     soft: &mut Soft,
-    id: &Rc<str>,
+    id: &Arc<str>,
     known: &Transaction,
     goes_on: bool,
     out: &mut Outcome<Transactions>,
@@ -103,7 +103,7 @@ pub(super) fn fence(
 /// Records a decision and emits its markers. Returns the client's producer from now on.
 fn decide(
     soft: &mut Soft,
-    id: &Rc<str>,
+    id: &Arc<str>,
     decided: Transaction,
     out: &mut Outcome<Transactions>,
 ) -> Producer {

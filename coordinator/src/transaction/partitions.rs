@@ -3,7 +3,7 @@
 //! `handleVerifyPartitionsInTransaction`.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::mutants::armed;
 
@@ -85,7 +85,7 @@ fn add_one(
         }
         match grown.partitions.get_mut(topic) {
             Some(all) => _ = all.insert(partition),
-            None => _ = grown.partitions.insert(Rc::from(topic), BTreeSet::from([partition])),
+            None => _ = grown.partitions.insert(Arc::from(topic), BTreeSet::from([partition])),
         }
     }
     let bytes = grown.bytes(id);

@@ -1,7 +1,7 @@
 //! InitProducerId: a producer takes over a transactional id, or goes on after an error (KIP-360).
 //! Kafka: `TransactionCoordinator.handleInitProducerId`.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::ProducerEpoch;
 use engine::mutants::armed;
@@ -28,7 +28,7 @@ pub(super) fn init(
     }
     let Some((id, known)) = seen.hard.get_key_value(&*init.transactional_id) else {
         let producer = Producer::first(init.new_id.ok_or(Fault::NeedsProducerId)?);
-        let id: Rc<str> = init.transactional_id.into();
+        let id: Arc<str> = init.transactional_id.into();
         remember(&id, Transaction::new(producer, init.timeout_ms, seen.at.wall), out);
         return Ok(producer);
     };

@@ -5,7 +5,7 @@
 //! Version 0 is read too. Keys of unknown versions belong to newer brokers, and are skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::{ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
@@ -19,7 +19,7 @@ use crate::machine::Stored;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
     /// The new state of a transactional id, or its tombstone.
-    Transaction(Rc<str>, Option<Rc<Transaction>>),
+    Transaction(Arc<str>, Option<Arc<Transaction>>),
     /// Something whose key has a version that this broker does not know. Never written.
     Unknown(i16),
 }
@@ -91,11 +91,12 @@ fn load(bytes: &[u8]) -> Result<Transaction, RecordError> {
     let number = value.i8()?;
     let state = usize::try_from(number).ok().and_then(|number| State::ALL.get(number).copied());
     // A topic has a name and a number of partitions, each with its shortest length.
-    let partitions: Option<BTreeMap<Rc<str>, BTreeSet<i32>>> = value.nullable_list(2, |value| {
-        let of_topic = (value.string()?.into(), value.list(4, Reader::i32)?);
-        value.tagged(|_, _| Ok(()))?;
-        Ok(of_topic)
-    })?;
+    let partitions: Option<BTreeMap<Arc<str>, BTreeSet<i32>>> =
+        value.nullable_list(2, |value| {
+            let of_topic = (value.string()?.into(), value.list(4, Reader::i32)?);
+            value.tagged(|_, _| Ok(()))?;
+            Ok(of_topic)
+        })?;
     let updated = Timestamp(value.i64()?);
     let started = Timestamp(value.i64()?);
     let (mut previous_id, mut next_id, mut version) = (None, None, 0);
@@ -144,7 +145,7 @@ impl Stored for Record {
     fn load(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Record, RecordError> {
         match Reader::plain(key.ok_or(RecordError::NoKey)?)? {
             (0, mut key) => {
-                let transaction = value.map(load).transpose()?.map(Rc::new);
+                let transaction = value.map(load).transpose()?.map(Arc::new);
                 Ok(Record::Transaction(key.string()?.into(), transaction))
             }
             (version, _) => {

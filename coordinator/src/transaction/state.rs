@@ -1,7 +1,7 @@
 //! The stored state of one transactional id, and its transitions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::{ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
@@ -87,7 +87,7 @@ pub struct Transaction {
     /// Its state.
     pub state: State,
     /// The partitions of the transaction, while it is open or markers are on their way.
-    pub partitions: BTreeMap<Rc<str>, BTreeSet<i32>>,
+    pub partitions: BTreeMap<Arc<str>, BTreeSet<i32>>,
     /// When this was written. Larger than that of the record before.
     pub updated: Timestamp,
     /// When the last transaction began; `None` before the first one.

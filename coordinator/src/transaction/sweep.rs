@@ -2,7 +2,7 @@
 //! requests get their turn. Kafka: `TransactionStateManager.removeExpiredTransactionalIds`.
 
 use std::ops::Bound;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::config::{LOOKS_MAX, STEP_PAUSE, TOMBSTONES_MAX};
 use super::records::Record;
@@ -28,7 +28,7 @@ pub(super) fn step(
     let from = soft.swept.take().map_or(Bound::Unbounded, Bound::Excluded);
     let mut room = seen.config.records_bytes_max;
     for (looks, (id, transaction)) in
-        seen.hard.range::<Rc<str>, _>((from, Bound::Unbounded)).enumerate()
+        seen.hard.range::<Arc<str>, _>((from, Bound::Unbounded)).enumerate()
     {
         if expires(seen, transaction) {
             out.record(Record::Transaction(id.clone(), None));

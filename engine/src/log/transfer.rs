@@ -111,24 +111,68 @@ impl<E: Env> Log<E> {
     pub fn detach(self) -> DetachedLog {
         assert!(self.is_detachable(), "the caller has checked it in this turn");
         let log = Rc::into_inner(self.0).expect("it has one handle");
-        log.registration.is_settled.set(true);
-        let state = log.state.into_inner();
-        state.watches.ending().iter().for_each(Watch::close);
+        // The patterns name each field, so that a new one cannot stay behind unnoticed.
+        let Inner {
+            dir,
+            identity,
+            registration,
+            state,
+            checkpoint,
+            committed,
+            env: _,
+            shared: _,
+            write_path: _,
+            promise: _,
+            checkpoint_turns: _,
+            waits_for_room: _,
+            has_changed: _,
+            claim: _,
+            _counted: _,
+            readers: _,
+            gate: _,
+            observer: _,
+            me: _,
+        } = log;
+        registration.is_settled.set(true);
+        let state = state.into_inner();
+        let State {
+            config,
+            start,
+            progress,
+            watches,
+            segments,
+            epochs,
+            producers,
+            holes,
+            compaction,
+            ages,
+            counters,
+            status: _,
+            queue: _,
+            slot_turns: _,
+            syncing: _,
+            flush_timer: _,
+            checkpoint_waits: _,
+            truncating: _,
+            ends_transaction: _,
+            damage: _,
+        } = state;
+        watches.ending().iter().for_each(Watch::close);
         DetachedLog {
-            dir: log.dir,
-            identity: log.identity,
-            checkpoint: log.checkpoint.get(),
-            committed: log.committed.get(),
-            config: LogConfig::clone(&state.config),
-            start: state.start,
-            progress: state.progress,
-            segments: state.segments.iter().map(|segment| segment.detach()).collect(),
-            epochs: state.epochs,
-            producers: state.producers,
-            holes: state.holes,
-            compaction: state.compaction,
-            ages: state.ages,
-            counters: state.counters,
+            dir,
+            identity,
+            checkpoint: checkpoint.get(),
+            committed: committed.get(),
+            config: LogConfig::clone(&config),
+            start,
+            progress,
+            segments: segments.iter().map(|segment| segment.detach()).collect(),
+            epochs,
+            producers,
+            holes,
+            compaction,
+            ages,
+            counters,
         }
     }
 

@@ -6,7 +6,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::group::Groups;
@@ -55,7 +55,7 @@ const VERSION: i16 = 2;
 pub const BUMPS_VERSION: i8 = 2;
 
 /// Partitions that have no marker yet, by topic and index.
-type Left = Vec<(Rc<str>, i32)>;
+type Left = Vec<(Arc<str>, i32)>;
 
 /// The decisions of this shard's machines that are on their way.
 ///
@@ -96,7 +96,7 @@ async fn send_once<E: NetEnv>(
     Tenant::COORDINATORS.adopt_task(shard.env());
     let partitions = effect.partitions.into_iter();
     let mut left: Left = partitions
-        .map(|(topic, all)| (Rc::<str>::from(topic), all))
+        .map(|(topic, all)| (Arc::<str>::from(topic), all))
         .flat_map(|(topic, all)| all.into_iter().map(move |index| (topic.clone(), index)))
         .collect();
     let mut pause = PAUSE_MIN;
@@ -183,7 +183,7 @@ fn is_done(topic: &str, index: i32, marker: &Marker, code: ErrorCode) -> bool {
 async fn write_here<E: NetEnv>(
     shard: &Shard<E>,
     marker: &Marker,
-    partitions: &[(Rc<str>, i32)],
+    partitions: &[(Arc<str>, i32)],
 ) -> Vec<ErrorCode> {
     let each = partitions.iter().map(|(topic, index)| {
         // A topic that is gone by now fails, and the next try leaves it out.
@@ -197,7 +197,7 @@ async fn write_there<E: NetEnv>(
     shard: &Shard<E>,
     leader: BrokerId,
     marker: &Marker,
-    partitions: &[(Rc<str>, i32)],
+    partitions: &[(Arc<str>, i32)],
 ) -> Vec<ErrorCode> {
     let topics = partitions.iter().map(|(name, index)| WritableTxnMarkerTopic {
         name,

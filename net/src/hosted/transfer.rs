@@ -15,20 +15,6 @@ pub(crate) enum Packed {
     Transactions(Box<Suspended<Transactions>>),
 }
 
-// SAFETY: The states are not `Send` only because their parts share names and values by `Rc`. All clones of those are
-// inside the one state, and so change threads together: requests, replies and settings are `Send` and hold none, a
-// runtime at rest has no effect under way, and no caller of `with_state` or `change_soft` in this crate keeps one.
-#[expect(unsafe_code, reason = "the released types of the states have `Rc` in them")]
-unsafe impl Send for Packed {}
-
-/// The parts of that argument that the compiler can check.
-const _: fn() = || {
-    fn is_send<T: Send>() {}
-    is_send::<coordinator::group::GroupConfig>();
-    is_send::<<Transactions as coordinator::machine::Machine>::Config>();
-    is_send::<<Transactions as coordinator::machine::Machine>::Effect>();
-};
-
 /// Whether a partition has no machine, or one that serves and has no request that waits for other clients.
 pub(crate) fn may_leave<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> bool {
     shard.groups().machine(id).is_none_or(|it| it.may_suspend())

@@ -9,7 +9,7 @@ use engine::log::{DetachedLog, Log, Shared};
 
 use super::newcomers::DetachedNewcomers;
 use super::verifications::Verifications;
-use super::{Notices, Partition};
+use super::{Inner, Notices, Partition};
 use crate::role::{PartitionEpoch, Replica};
 
 /// Where a partition is on its way between two shards.
@@ -74,16 +74,44 @@ impl<E: Env> Partition<E> {
         partition.close_watches();
         partition.deletions.close();
         partition.notices.note(partition.log.identity());
+        // The pattern names each field, so that a new one cannot stay behind unnoticed.
+        let Inner {
+            me,
+            log,
+            replica,
+            has_been_in_sync,
+            earlier_minimum,
+            tiered,
+            uncommitted,
+            newcomers,
+            verifications,
+            env: _,
+            high_watermark: _,
+            stable: _,
+            ended: _,
+            latest: _,
+            misplaced: _,
+            is_paused: _,
+            transit: _,
+            promised: _,
+            awaits_durable: _,
+            is_timed: _,
+            deletions: _,
+            wanted_start: _,
+            is_moving_start: _,
+            turn: _,
+            notices: _,
+        } = partition;
         DetachedPartition {
-            me: partition.me,
-            log: partition.log.detach(),
-            replica: partition.replica.into_inner(),
-            has_been_in_sync: partition.has_been_in_sync.get(),
-            earlier_minimum: partition.earlier_minimum.get(),
-            wanted_tier_start: partition.tiered.wanted_start.get(),
-            uncommitted_bytes: partition.uncommitted.bytes(),
-            newcomers: partition.newcomers.into_inner().detach(),
-            verifications: partition.verifications.into_inner(),
+            me,
+            log: log.detach(),
+            replica: replica.into_inner(),
+            has_been_in_sync: has_been_in_sync.get(),
+            earlier_minimum: earlier_minimum.get(),
+            wanted_tier_start: tiered.wanted_start.get(),
+            uncommitted_bytes: uncommitted.bytes(),
+            newcomers: newcomers.into_inner().detach(),
+            verifications: verifications.into_inner(),
         }
     }
 

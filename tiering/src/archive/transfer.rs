@@ -5,9 +5,9 @@ use std::time::Duration;
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::time::Instant;
 
-use super::Archive;
 use super::arrivals::Arrivals;
 use super::lead::Leading;
+use super::{Archive, Job};
 
 /// The memory of a replica's rounds, between two shards.
 #[doc(hidden)]
@@ -36,17 +36,35 @@ impl Archive {
     pub fn detach(&self, id: TopicPartition) -> Option<DetachedJob> {
         let job = self.jobs.borrow_mut().remove(&id)?;
         self.cache.forget(id);
+        // The pattern names each field, so that a new one cannot stay behind unnoticed.
+        let Job {
+            arrivals,
+            position,
+            found,
+            eviction,
+            expiry,
+            lead,
+            behind_in,
+            leading,
+            seen,
+            pause,
+            rests_until,
+            id: _,
+            replica: _,
+            policy: _,
+            tier: _,
+        } = &*job;
         // The archive's tick may be about to visit it.
-        job.rests_until.set(self.host.now().after(Duration::MAX));
+        rests_until.set(self.host.now().after(Duration::MAX));
         Some(DetachedJob {
-            arrivals: job.arrivals.take(),
-            position: job.position.get(),
-            found: job.found.get(),
-            due: [job.eviction.due.get(), job.lead.due.get(), job.expiry.due.get()],
-            behind_in: job.behind_in.get(),
-            leading: job.leading.take(),
-            seen: job.seen.get(),
-            pause: job.pause.get(),
+            arrivals: arrivals.take(),
+            position: position.get(),
+            found: found.get(),
+            due: [eviction.due.get(), lead.due.get(), expiry.due.get()],
+            behind_in: behind_in.get(),
+            leading: leading.take(),
+            seen: seen.get(),
+            pause: pause.get(),
         })
     }
 

@@ -1,6 +1,6 @@
 //! The context in which a group makes a decision.
 
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::member::Member;
@@ -18,9 +18,9 @@ pub struct ClassicContext<'a> {
     /// The moment.
     pub at: Moment,
     /// The group's name.
-    pub group: Rc<str>,
+    pub group: Arc<str>,
     /// The group's stored record.
-    pub written: Option<Rc<ClassicValue>>,
+    pub written: Option<Arc<ClassicValue>>,
     /// The pending alarms.
     pub timers: &'a mut Timers,
     /// Where records and replies go.
@@ -34,7 +34,7 @@ impl ClassicContext<'_> {
     }
 
     /// A member's session begins anew.
-    pub fn session(&mut self, id: &Rc<str>, lasts: Duration) {
+    pub fn session(&mut self, id: &Arc<str>, lasts: Duration) {
         self.set(Alarm::Session(self.group.clone(), id.clone()), lasts);
     }
 
@@ -45,7 +45,7 @@ impl ClassicContext<'_> {
 
     /// Writes the group's record.
     pub fn remember(&mut self, value: ClassicValue) {
-        self.out.record(Record::Classic(self.group.to_string(), Some(Rc::new(value))));
+        self.out.record(Record::Classic(self.group.to_string(), Some(Arc::new(value))));
     }
 
     /// Answers a JoinGroup request.

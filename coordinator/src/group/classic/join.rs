@@ -1,6 +1,6 @@
 //! JoinGroup. Kafka: `GroupMetadataManager.classicGroupJoinToClassicGroup` and what it calls.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::mutants::armed;
 
@@ -84,7 +84,7 @@ impl Live {
     }
 
     /// Takes a new member in, and lets it wait for the next generation.
-    fn add_new(&mut self, context: &mut ClassicContext<'_>, from: Token, id: Rc<str>, join: Join) {
+    fn add_new(&mut self, context: &mut ClassicContext<'_>, from: Token, id: Arc<str>, join: Join) {
         if let Some(first) = &mut self.first {
             first.joined = true;
         }
@@ -104,7 +104,7 @@ impl Live {
         context: &mut ClassicContext<'_>,
         from: Token,
         join: Join,
-        old: Rc<str>,
+        old: Arc<str>,
     ) {
         let instance = join.instance.clone().expect("it is static");
         let id = member_id(&instance, context.at.random);
@@ -164,7 +164,7 @@ impl Live {
 
     /// Handles a join with a member id.
     fn rejoin(&mut self, context: &mut ClassicContext<'_>, from: Token, join: Join) {
-        let id: Rc<str> = join.member.as_str().into();
+        let id: Arc<str> = join.member.as_str().into();
         if let Err(why) = self.check_member(&id, join.instance.as_deref()) {
             return context.joined(from, &id, Err(why));
         }
@@ -194,7 +194,7 @@ impl Live {
 
     /// The generation as `to` learns of it; with all members if it leads.
     pub(super) fn generation(&self, to: Option<&str>) -> Generation {
-        let member = |(id, member): (&Rc<str>, &Member)| JoinedMember {
+        let member = |(id, member): (&Arc<str>, &Member)| JoinedMember {
             id: id.to_string(),
             instance: member.instance.clone(),
             metadata: member.metadata(self.protocol.as_deref()).to_vec(),
@@ -232,7 +232,7 @@ fn remember_exchange(context: &mut ClassicContext<'_>, instance: &str, new: &str
 const NAME_IN_ID_BYTES_MAX: usize = 249;
 
 /// A member id in Kafka's form: the client's name and a random UUID.
-fn member_id(name: &str, [high, low]: [u64; 2]) -> Rc<str> {
+fn member_id(name: &str, [high, low]: [u64; 2]) -> Arc<str> {
     let name = &name[..name.floor_char_boundary(NAME_IN_ID_BYTES_MAX)];
     let (a, b, c) = (high >> 32, (high >> 16) & 0xffff, high & 0x0fff);
     let (d, e) = ((low >> 48) & 0x3fff | 0x8000, low & 0xffff_ffff_ffff);

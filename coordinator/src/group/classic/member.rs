@@ -1,7 +1,7 @@
 //! A member of a classic group.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::subscription::Topics;
@@ -25,7 +25,7 @@ pub struct Member {
     /// The protocols that it offers.
     offer: Offer,
     /// Its assignment from the leader.
-    pub assignment: Rc<[u8]>,
+    pub assignment: Arc<[u8]>,
     /// It waits for the next generation.
     pub join: Option<Token>,
     /// It waits for its assignment.
@@ -71,7 +71,7 @@ impl Member {
             rebalance_ms: join.rebalance_ms,
             session_ms: join.session_ms,
             offer: Offer::new(join.protocols),
-            assignment: Rc::default(),
+            assignment: Arc::default(),
             join: Some(from),
             sync: None,
             is_new: true,
@@ -98,7 +98,7 @@ impl Member {
     /// A member as it was in a consumer group: it waits for nothing.
     pub fn from_consumer(one: ClassicConsumer) -> Member {
         let protocol =
-            |(name, metadata): (String, Rc<[u8]>)| Protocol { name, metadata: metadata.to_vec() };
+            |(name, metadata): (String, Arc<[u8]>)| Protocol { name, metadata: metadata.to_vec() };
         Member {
             instance: one.instance,
             client_id: one.client_id,

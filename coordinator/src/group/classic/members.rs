@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::member::Member;
 use crate::group::request::Join;
@@ -16,13 +16,13 @@ pub struct Members {
     pub(super) bytes: usize,
     /// The lengths of their lists of protocols.
     pub(super) protocols: usize,
-    by_id: BTreeMap<Rc<str>, Member>,
+    by_id: BTreeMap<Arc<str>, Member>,
     /// How many members support each protocol. Kafka: `ClassicGroup.supportedProtocols`.
     able: BTreeMap<String, usize>,
 }
 
 impl Deref for Members {
-    type Target = BTreeMap<Rc<str>, Member>;
+    type Target = BTreeMap<Arc<str>, Member>;
 
     fn deref(&self) -> &Self::Target {
         &self.by_id
@@ -31,7 +31,7 @@ impl Deref for Members {
 
 impl Members {
     /// Adds a member. Its id must be unused.
-    pub fn insert(&mut self, id: Rc<str>, member: Member) {
+    pub fn insert(&mut self, id: Arc<str>, member: Member) {
         self.count(&member);
         let before = self.by_id.insert(id, member);
         assert!(before.is_none(), "a member is replaced by taking it out first");
@@ -58,7 +58,7 @@ impl Members {
     }
 
     /// All members, for changing anything except their protocols.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = (&Rc<str>, &mut Member)> {
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = (&Arc<str>, &mut Member)> {
         self.by_id.iter_mut()
     }
 

@@ -1,7 +1,7 @@
 //! Migration between the classic and the consumer protocol (KIP-848): turns a classic group into a
 //! value for [`crate::group::consumer::convert`], and back.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::time::Timestamp;
 
@@ -22,7 +22,7 @@ impl Live {
         if strings.sum::<usize>() > RECORDS_BYTES_MAX {
             return Err(UpgradeError::TooLarge);
         }
-        let member = |(id, member): (&Rc<str>, &Member)| ClassicConsumer {
+        let member = |(id, member): (&Arc<str>, &Member)| ClassicConsumer {
             id: id.to_string(),
             instance: member.instance.clone(),
             client_id: member.client_id.clone(),
@@ -51,11 +51,11 @@ impl Live {
             generation: group.generation,
             protocol_type: Some(CONSUMER.into()),
             protocol: group.protocol,
-            leader: group.leader.map(Rc::from),
+            leader: group.leader.map(Arc::from),
             ..Live::new(since)
         };
         for one in group.members {
-            let id: Rc<str> = one.id.as_str().into();
+            let id: Arc<str> = one.id.as_str().into();
             if let Some(instance) = &one.instance {
                 live.statics.insert(instance.clone(), id.clone());
             }

@@ -1,7 +1,7 @@
 //! Member ids that were given out and not used yet.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// Most pending ids that one group keeps. A member that returns after this many newer ids is
 /// unknown, and asks for another id.
@@ -11,13 +11,13 @@ pub const PENDING_IDS_MAX: usize = 1_000;
 #[derive(Default)]
 pub struct PendingIds {
     /// Each with its place in the order in which they were given out.
-    places: BTreeMap<Rc<str>, u64>,
-    by_place: BTreeMap<u64, Rc<str>>,
+    places: BTreeMap<Arc<str>, u64>,
+    by_place: BTreeMap<u64, Arc<str>>,
 }
 
 impl PendingIds {
     /// Adds a new id. Returns the oldest id if that is evicted.
-    pub fn insert(&mut self, id: Rc<str>) -> Option<Rc<str>> {
+    pub fn insert(&mut self, id: Arc<str>) -> Option<Arc<str>> {
         let place = self.by_place.last_key_value().map_or(0, |(last, _)| last + 1);
         let before = self.places.insert(id.clone(), place);
         assert!(before.is_none(), "every id that is given out is another");
@@ -48,7 +48,7 @@ impl PendingIds {
     }
 
     /// All of them.
-    pub fn iter(&self) -> impl Iterator<Item = &Rc<str>> {
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<str>> {
         self.places.keys()
     }
 }

@@ -1,6 +1,6 @@
 //! Rebalances from one generation to the next, and their timeouts.
 
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::mutants::armed;
@@ -122,7 +122,7 @@ impl Live {
     pub(super) fn complete(&mut self, context: &mut ClassicContext<'_>) {
         context.timers.unset(&Alarm::Join(context.group.clone()));
         // A static member may be away for as long as its session; the others are gone.
-        let absent = |live: &Live| -> Vec<Rc<str>> {
+        let absent = |live: &Live| -> Vec<Arc<str>> {
             let all = live.members.iter();
             let absent = all.filter(|(_, m)| m.join.is_none() && m.instance.is_none());
             absent.map(|(id, _)| id.clone()).collect()
@@ -157,7 +157,7 @@ impl Live {
 
     /// Whether a leader has joined. A member that has joined replaces an absent leader.
     fn lead_is_present(&mut self) -> bool {
-        let present = |id: &Rc<str>| self.members.get(id).is_some_and(|m| m.join.is_some());
+        let present = |id: &Arc<str>| self.members.get(id).is_some_and(|m| m.join.is_some());
         if self.leader.as_ref().is_some_and(present) {
             return true;
         }
@@ -174,7 +174,7 @@ impl Live {
     fn tell_generation(&mut self, context: &mut ClassicContext<'_>) {
         let (group, generation, members) = (&context.group, self.generation, self.members.len());
         tracing::info!(%group, generation, members, "new generation");
-        let ids: Vec<Rc<str>> = self.members.keys().cloned().collect();
+        let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             let generation = self.generation(Some(&id));
             let member = self.members.member_mut(&id).expect("its id was just there");
@@ -192,7 +192,7 @@ impl Live {
     /// Clears all assignments and returns `why` to the members that wait for one.
     pub(super) fn void_assignments(&mut self, context: &mut ClassicContext<'_>, why: GroupFault) {
         for (id, member) in self.members.iter_mut() {
-            member.assignment = Rc::default();
+            member.assignment = Arc::default();
             if member.sync.is_some() {
                 context.refuse_sync(member, why);
                 context.session(id, member.session());

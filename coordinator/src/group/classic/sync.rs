@@ -2,7 +2,7 @@
 //! `classicGroupHeartbeatToClassicGroup` of `GroupMetadataManager`.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::mutants::armed;
 
@@ -103,7 +103,7 @@ impl Live {
         }
     }
 
-    fn synced(&self, assignment: &Rc<[u8]>) -> Synced {
+    fn synced(&self, assignment: &Arc<[u8]>) -> Synced {
         Synced {
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
@@ -122,7 +122,7 @@ impl Live {
     /// Upper bound of the group's size in the log.
     pub(super) fn bytes(&self) -> usize {
         let protocol = self.protocol.as_deref();
-        let member = |(id, member): (&Rc<str>, &super::Member)| {
+        let member = |(id, member): (&Arc<str>, &super::Member)| {
             let names = id.len() + member.client_id.len() + member.client_host.len();
             let instance = member.instance.as_ref().map_or(0, String::len);
             let said = member.metadata(protocol).len() + member.assignment.len();

@@ -3,7 +3,7 @@
 //! owned partitions, and SyncGroup fetches their assignment. Kafka: `GroupMetadataManager`'s
 //! `classicGroup…ToConsumerGroup`.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::TopicId;
 
@@ -31,7 +31,7 @@ pub struct Join {
     /// The protocol type.
     pub protocol_type: String,
     /// Its protocols, preferred first: name and subscription.
-    pub protocols: Vec<(String, Rc<[u8]>)>,
+    pub protocols: Vec<(String, Arc<[u8]>)>,
     /// Whether a member without an id is given one first, and joins with the next request
     /// (JoinGroup from version 4 on).
     pub id_required: bool,
@@ -65,7 +65,7 @@ pub struct Present {
 
 /// JoinGroup of a member of the classic protocol to a consumer group.
 pub fn join(
-    name: &Rc<str>,
+    name: &Arc<str>,
     group: &ConsumerGroup,
     soft: &mut Soft,
     inputs: ConsumerContext<'_>,
@@ -98,7 +98,7 @@ pub fn join(
     {
         return Err(Fault::GroupMaxSizeReached);
     }
-    let id: Rc<str> = if join.member.is_empty() {
+    let id: Arc<str> = if join.member.is_empty() {
         let [high, low] = inputs.at.random;
         let prefix = join.instance.as_ref().unwrap_or(&join.client_id);
         let id = format!("{prefix}-{}", TopicId::random(high, low));
@@ -150,7 +150,7 @@ pub fn join(
 
 /// Whether some protocol of the member's is spoken by all others of the classic protocol.
 fn speaks_with_all(group: &ConsumerGroup, join: &Join) -> bool {
-    let is_other = |id: &Rc<str>| {
+    let is_other = |id: &Arc<str>| {
         let instance = group.member(id).and_then(|member| member.instance.as_deref());
         **id != *join.member && (instance.is_none() || instance != join.instance.as_deref())
     };
@@ -161,7 +161,7 @@ fn speaks_with_all(group: &ConsumerGroup, join: &Join) -> bool {
 
 fn member(join: Join, said: Subscription) -> MemberValue {
     MemberValue {
-        instance: join.instance.map(Rc::from),
+        instance: join.instance.map(Arc::from),
         rack: said.rack,
         client_id: join.client_id,
         client_host: join.client_host,
@@ -175,14 +175,14 @@ fn member(join: Join, said: Subscription) -> MemberValue {
 
 /// A member of the classic protocol.
 struct Found<'g> {
-    id: Rc<str>,
-    current: Rc<Current>,
+    id: Arc<str>,
+    current: Arc<Current>,
     value: &'g MemberValue,
     classic: &'g ClassicMember,
 }
 
 fn find_classic<'g>(group: &'g ConsumerGroup, present: &Present) -> Result<Found<'g>, Fault> {
-    let id: Rc<str> = present.member.as_str().into();
+    let id: Arc<str> = present.member.as_str().into();
     let current = find(group, &id, present.instance.as_deref())?;
     let value = group.member(&id).ok_or(Fault::UnknownMemberId)?;
     let classic = value.classic.as_ref().ok_or(Fault::UnknownMemberId)?;
@@ -257,14 +257,14 @@ fn is_behind(
     current.epoch < if is_due { group.epoch() } else { group.target_epoch() }
 }
 
-fn rejoin(soft: &mut Soft, id: &Rc<str>, value: &MemberValue, inputs: ConsumerContext<'_>) {
+fn rejoin(soft: &mut Soft, id: &Arc<str>, value: &MemberValue, inputs: ConsumerContext<'_>) {
     soft.set_once(id, Alarm::Join, inputs.at.now.after(millis(value.rebalance_ms)));
 }
 
 /// LeaveGroup from a consumer group, for members of either protocol: by id, or by
 /// `group.instance.id` (as administrators do). Returns each member's result, in order.
 pub fn leave(
-    name: &Rc<str>,
+    name: &Arc<str>,
     group: &ConsumerGroup,
     soft: &mut Soft,
     inputs: ConsumerContext<'_>,
@@ -280,7 +280,7 @@ pub fn leave(
                 id.ok_or(Fault::UnknownMemberId)?.clone()
             }
             None => {
-                let id: Rc<str> = member.as_str().into();
+                let id: Arc<str> = member.as_str().into();
                 find(pending.group(), &id, instance.as_deref())?;
                 id
             }

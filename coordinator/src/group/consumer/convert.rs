@@ -3,7 +3,7 @@
 //! member loses its partitions in the conversion.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::{PartitionIndex, TopicId};
 use engine::mutants::armed;
@@ -44,9 +44,9 @@ pub struct ClassicConsumer {
     /// How long it may take to rejoin, in milliseconds.
     pub rebalance_ms: i32,
     /// Its protocols, preferred first: name and subscription.
-    pub protocols: Vec<(String, Rc<[u8]>)>,
+    pub protocols: Vec<(String, Arc<[u8]>)>,
     /// Its assignment from the leader; empty if it has none.
-    pub assignment: Rc<[u8]>,
+    pub assignment: Arc<[u8]>,
 }
 
 impl ClassicConsumer {
@@ -104,7 +104,7 @@ pub enum UpgradeError {
 /// rebalance interrupts another. Kafka counts only the assignment and gives the rest to other
 /// members.
 pub fn upgrade(
-    name: &Rc<str>,
+    name: &Arc<str>,
     classic: &ClassicGroup,
     inputs: &ConsumerContext<'_>,
 ) -> Result<(ConsumerGroup, Vec<Record>), UpgradeError> {
@@ -136,7 +136,7 @@ pub fn upgrade(
     }
     let owned = owners(&people)?;
     for ((person, Read { value, .. }), owned) in people.into_iter().zip(owned) {
-        let id: Rc<str> = person.id.as_str().into();
+        let id: Arc<str> = person.id.as_str().into();
         let mut owned = by_id(&owned, inputs.topics);
         if armed(inputs.config.mutant) == Some(Mutant::UpgradeForgetsOwners) {
             owned.clear();
@@ -146,9 +146,9 @@ pub fn upgrade(
         };
         let assigned = owned.iter().map(with_epochs).collect();
         let current = Current { assigned, ..Current::new(epoch) };
-        members.push(Change::Member(id.clone(), Some(Rc::new(value))));
-        targets.push(Change::Target(id.clone(), Some(Rc::new(owned))));
-        currents.push(Change::Current(id, Some(Rc::new(current))));
+        members.push(Change::Member(id.clone(), Some(Arc::new(value))));
+        targets.push(Change::Target(id.clone(), Some(Arc::new(owned))));
+        currents.push(Change::Current(id, Some(Arc::new(current))));
     }
 
     let mut slot = Some(ConsumerGroup::default());
@@ -209,7 +209,7 @@ fn read_person(person: &ClassicConsumer, protocol: Option<&str>) -> Result<Read,
     }
     let says = (said.generation, said.owned);
     let value = MemberValue {
-        instance: person.instance.as_deref().map(Rc::from),
+        instance: person.instance.as_deref().map(Arc::from),
         rack: said.rack,
         client_id: person.client_id.clone(),
         client_host: person.client_host.clone(),
@@ -256,7 +256,7 @@ pub(super) fn downgrade(
         && (1..=inputs.config.classic_members_max).contains(&group.members().len());
     // Each departure asks again. So a group that is too large must cost nothing here.
     let longest = |it: &ClassicMember| it.protocols.iter().map(|(_, said)| said.len()).max();
-    let bytes = |(id, it): (&Rc<str>, &Rc<MemberValue>)| {
+    let bytes = |(id, it): (&Arc<str>, &Arc<MemberValue>)| {
         let names = id.len() + it.client_id.len() + it.instance.as_deref().map_or(0, str::len);
         Some(names + longest(it.classic.as_ref()?)?)
     };
@@ -295,7 +295,7 @@ pub(super) fn version_of(classic: &ClassicMember) -> i16 {
 
 /// The names that are in each of these lists of protocols. Every list is looked through once.
 pub(super) fn common_protocols<'p>(
-    lists: impl Iterator<Item = &'p [(String, Rc<[u8]>)]>,
+    lists: impl Iterator<Item = &'p [(String, Arc<[u8]>)]>,
 ) -> BTreeSet<&'p str> {
     let sets = lists.map(|list| list.iter().map(|(name, _)| name.as_str()).collect());
     sets.reduce(|common: BTreeSet<_>, next| &common & &next).unwrap_or_default()

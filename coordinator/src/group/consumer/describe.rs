@@ -90,7 +90,7 @@ impl ConsumerGroup {
     /// their subscriptions. `None`: it takes more than [`BYTES_MAX`] even so.
     pub fn describe(&self, config: &ConsumerConfig) -> Option<Described> {
         let (mut names, mut names_bytes, mut room) = (0, 0, BYTES_MAX);
-        let describe = |(id, value): (&std::rc::Rc<str>, &std::rc::Rc<MemberValue>)| {
+        let describe = |(id, value): (&std::sync::Arc<str>, &std::sync::Arc<MemberValue>)| {
             let current = self.current(id);
             names += value.topics.len();
             names_bytes += value.topics.bytes();

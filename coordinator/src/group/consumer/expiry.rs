@@ -1,7 +1,7 @@
 //! Removes members that miss a deadline: for a heartbeat, a revocation of partitions, or a step of
 //! the classic protocol.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::pending::PendingGroup;
 use super::{ConsumerContext, ConsumerGroup, Effects, Soft};
@@ -9,7 +9,7 @@ use super::{ConsumerContext, ConsumerGroup, Effects, Soft};
 /// Handles the deadlines of `group` that are due by `inputs.at.now`, until the records fill a batch.
 /// The rest stay due.
 pub fn expire(
-    name: &Rc<str>,
+    name: &Arc<str>,
     group: &ConsumerGroup,
     soft: &mut Soft,
     inputs: ConsumerContext<'_>,

@@ -1,7 +1,7 @@
 //! ConsumerGroupHeartbeat: how a member joins, lives, and leaves. Kafka:
 //! `GroupMetadataManager.consumerGroupHeartbeat`.
 
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::ids::TopicId;
@@ -78,7 +78,7 @@ pub struct HeartbeatReply {
 /// `soft` is the group's soft state. For a missing group it is new, and the caller keeps it only if
 /// there are records.
 pub fn heartbeat(
-    name: &Rc<str>,
+    name: &Arc<str>,
     group: Option<&ConsumerGroup>,
     soft: &mut Soft,
     inputs: ConsumerContext<'_>,
@@ -150,7 +150,7 @@ fn check(name: &str, beat: &Heartbeat, inputs: ConsumerContext<'_>) -> Result<()
 }
 
 fn join_or_stay(
-    name: &Rc<str>,
+    name: &Arc<str>,
     group: Option<&ConsumerGroup>,
     soft: &mut Soft,
     inputs: ConsumerContext<'_>,
@@ -163,7 +163,7 @@ fn join_or_stay(
     if is_full && place.is_none() && pending.group().member(&beat.member).is_none() {
         return Err(Fault::GroupMaxSizeReached);
     }
-    let id: Rc<str> = match group.and_then(|group| group.members.get_key_value(&*beat.member)) {
+    let id: Arc<str> = match group.and_then(|group| group.members.get_key_value(&*beat.member)) {
         Some((id, _)) => id.clone(),
         None => beat.member.as_str().into(),
     };
@@ -231,9 +231,9 @@ fn check_pattern(
 /// The current state of the member that a request names.
 pub(super) fn find(
     group: &ConsumerGroup,
-    id: &Rc<str>,
+    id: &Arc<str>,
     instance: Option<&str>,
-) -> Result<Rc<Current>, Fault> {
+) -> Result<Arc<Current>, Fault> {
     if let Some(instance) = instance {
         match group.static_member(instance) {
             None => return Err(Fault::UnknownMemberId),
@@ -272,9 +272,9 @@ fn check_epoch(
 /// which cannot signal that. Fails while another member holds the instance.
 fn predecessor(
     group: &ConsumerGroup,
-    id: &Rc<str>,
+    id: &Arc<str>,
     instance: &str,
-) -> Result<Option<Rc<str>>, Fault> {
+) -> Result<Option<Arc<str>>, Fault> {
     match group.static_member(instance) {
         None => Ok(None),
         Some(old) if group.current(old).epoch == AWAY_EPOCH => Ok(Some(old.clone())),
@@ -290,8 +290,8 @@ fn predecessor(
 pub(super) fn replace(
     pending: &mut PendingGroup<'_>,
     soft: &mut Soft,
-    old: &Rc<str>,
-    new: &Rc<str>,
+    old: &Arc<str>,
+    new: &Arc<str>,
 ) {
     let member = pending.group().member(old).cloned().expect("it is a member");
     let target = pending.group().target(old);
@@ -311,7 +311,7 @@ pub(super) fn replace(
     }
     pending.put_member(new, Some(member));
     pending.put(Change::Target(new.clone(), Some(target)));
-    pending.put(Change::Current(new.clone(), Some(Rc::new(current))));
+    pending.put(Change::Current(new.clone(), Some(Arc::new(current))));
 }
 
 /// Merges a member's known metadata with this heartbeat.
@@ -333,7 +333,7 @@ fn merge(known: Option<&MemberValue>, beat: &Heartbeat) -> MemberValue {
         member.topics = topics.iter().cloned().collect();
     }
     if let Some(pattern) = &beat.pattern {
-        member.pattern = Some(pattern.as_str().into()).filter(|text: &Rc<str>| !text.is_empty());
+        member.pattern = Some(pattern.as_str().into()).filter(|text: &Arc<str>| !text.is_empty());
     }
     if let Some(assignor) = &beat.assignor {
         member.assignor = Some(assignor.clone()).filter(|text| !text.is_empty());
@@ -342,14 +342,14 @@ fn merge(known: Option<&MemberValue>, beat: &Heartbeat) -> MemberValue {
 }
 
 fn leave(
-    name: &Rc<str>,
+    name: &Arc<str>,
     group: &ConsumerGroup,
     soft: &mut Soft,
     inputs: ConsumerContext<'_>,
     beat: &Heartbeat,
     out: &mut Effects,
 ) -> Result<HeartbeatReply, Fault> {
-    let id: Rc<str> = beat.member.as_str().into();
+    let id: Arc<str> = beat.member.as_str().into();
     let current = find(group, &id, beat.instance.as_deref())?;
     let mut pending = PendingGroup::new(name, Some(group), inputs);
     if beat.epoch == AWAY_EPOCH {
@@ -362,7 +362,7 @@ fn leave(
             ..(*current).clone()
         };
         soft.unset(&id, super::soft::Alarm::Rebalance);
-        pending.put(Change::Current(id.clone(), Some(Rc::new(away))));
+        pending.put(Change::Current(id.clone(), Some(Arc::new(away))));
         pending.finish(out);
     } else {
         pending.remove_member(&id, soft);

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Deref;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// Most topic names in the subscriptions of one group, equal lists counted once. A member that
 /// would exceed this is refused, because every join scans all of them.
@@ -22,7 +22,7 @@ pub const GROUP_WISHES_MAX: usize = 250_000;
 pub struct Names {
     hash: u64,
     bytes: usize,
-    all: Rc<BTreeSet<String>>,
+    all: Arc<BTreeSet<String>>,
 }
 
 impl Names {
@@ -42,7 +42,7 @@ impl FromIterator<String> for Names {
         let all: BTreeSet<String> = names.into_iter().collect();
         let mut hasher = DefaultHasher::new();
         all.hash(&mut hasher);
-        Names { hash: hasher.finish(), bytes: stored_bytes(&all), all: Rc::new(all) }
+        Names { hash: hasher.finish(), bytes: stored_bytes(&all), all: Arc::new(all) }
     }
 }
 
@@ -77,7 +77,7 @@ impl PartialOrd for Names {
 impl Ord for Names {
     /// Any order, the same for equal lists.
     fn cmp(&self, other: &Names) -> Ordering {
-        if Rc::ptr_eq(&self.all, &other.all) {
+        if Arc::ptr_eq(&self.all, &other.all) {
             return Ordering::Equal;
         }
         self.hash.cmp(&other.hash).then_with(|| self.all.cmp(&other.all))

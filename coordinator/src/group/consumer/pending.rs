@@ -1,6 +1,5 @@
 //! A pending change: the group as it will be once the records so far are applied.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use engine::mutants::armed;
@@ -56,7 +55,7 @@ pub struct Effects {
 /// The group, as it is or as it will be. Copied with the first change; members, assignments and
 /// owners are shared, so a copy costs a few steps per member.
 pub(super) struct PendingGroup<'a> {
-    pub(super) name: &'a Rc<str>,
+    pub(super) name: &'a Arc<str>,
     pub(super) inputs: ConsumerContext<'a>,
     before: Option<&'a ConsumerGroup>,
     after: Option<ConsumerGroup>,
@@ -67,7 +66,7 @@ pub(super) struct PendingGroup<'a> {
 
 impl<'a> PendingGroup<'a> {
     pub(super) fn new(
-        name: &'a Rc<str>,
+        name: &'a Arc<str>,
         group: Option<&'a ConsumerGroup>,
         inputs: ConsumerContext<'a>,
     ) -> PendingGroup<'a> {
@@ -103,7 +102,7 @@ impl<'a> PendingGroup<'a> {
     }
 
     /// Updates a member's metadata and subscription. Returns whether that needs a new epoch.
-    pub(super) fn update_member(&mut self, id: &Rc<str>, member: MemberValue) -> bool {
+    pub(super) fn update_member(&mut self, id: &Arc<str>, member: MemberValue) -> bool {
         let before = self.group().member(id).cloned();
         if before.as_deref() == Some(&member) {
             return false;
@@ -113,12 +112,12 @@ impl<'a> PendingGroup<'a> {
         });
         let votes_anew = before.is_some_and(|before| before.assignor != member.assignor);
         let assignor = votes_anew.then(|| self.group().assignor(self.inputs.config));
-        self.put_member(id, Some(Rc::new(member)));
+        self.put_member(id, Some(Arc::new(member)));
         changed || assignor.is_some_and(|it| it != self.group().assignor(self.inputs.config))
     }
 
     /// Stores or removes a member's value. A pattern that only its old value used goes with that.
-    pub(super) fn put_member(&mut self, id: &Rc<str>, member: Option<Rc<MemberValue>>) {
+    pub(super) fn put_member(&mut self, id: &Arc<str>, member: Option<Arc<MemberValue>>) {
         let pattern = self.group().member(id).and_then(|member| member.pattern.clone());
         self.put(Change::Member(id.clone(), member));
         self.drop_pattern(pattern);
@@ -126,7 +125,7 @@ impl<'a> PendingGroup<'a> {
 
     /// Removes a member and all its stored state. Returns the size of the records for that, in
     /// bytes.
-    pub(super) fn remove_member(&mut self, id: &Rc<str>, soft: &mut Soft) -> usize {
+    pub(super) fn remove_member(&mut self, id: &Arc<str>, soft: &mut Soft) -> usize {
         let first = self.changes.len();
         soft.forget(id);
         if self.group().currents.contains_key(id) {
@@ -141,7 +140,7 @@ impl<'a> PendingGroup<'a> {
     }
 
     /// Deletes a pattern's resolved topics if no member uses the pattern any more.
-    fn drop_pattern(&mut self, text: Option<Rc<str>>) {
+    fn drop_pattern(&mut self, text: Option<Arc<str>>) {
         let Some(text) = text else { return };
         let is_used = self.group().pattern_users.contains_key(&text);
         if !is_used && self.group().patterns.contains_key(&text) {
@@ -156,7 +155,7 @@ impl<'a> PendingGroup<'a> {
         let follows = topics.postponed() == Postponed::Nothing;
         let due = group.map(|it| it.to_compare(soft, seen, |text| topics.matching(text)));
         let (due, are_all) = due.unwrap_or((Vec::new(), true));
-        let is_new = |text: &Rc<str>| !self.group().patterns.contains_key(text);
+        let is_new = |text: &Arc<str>| !self.group().patterns.contains_key(text);
         let all = self.group().pattern_users.keys();
         for text in
             Vec::from_iter(all.filter(|it| follows && (due.contains(it) || is_new(it))).cloned())
@@ -174,7 +173,7 @@ impl<'a> PendingGroup<'a> {
                 }
             };
             let is_known =
-                |before: &Rc<PatternValue>| before.version >= version || before.topics == topics;
+                |before: &Arc<PatternValue>| before.version >= version || before.topics == topics;
             if before.as_ref().is_some_and(is_known) {
                 continue;
             }
@@ -185,7 +184,7 @@ impl<'a> PendingGroup<'a> {
                 && self.group().wishes(Some((&text, topics.len()))) > GROUP_WISHES_MAX;
             let count = topics.len();
             let value = PatternValue { topics, version, resolved: self.inputs.at.wall };
-            let change = [Change::Pattern(text.clone(), Some(Rc::new(value)))];
+            let change = [Change::Pattern(text.clone(), Some(Arc::new(value)))];
             let outgrows =
                 outgrows || before.is_some() && !self.has_room_for(&self.changes, &change);
             if patterns > most.patterns || names + count > most.names || outgrows {
@@ -340,14 +339,14 @@ impl<'a> PendingGroup<'a> {
     pub(super) fn reconcile(
         &mut self,
         soft: &mut Soft,
-        id: &Rc<str>,
+        id: &Arc<str>,
         owned: Option<&Partitions>,
-    ) -> Option<Rc<Current>> {
+    ) -> Option<Arc<Current>> {
         let group = self.group();
         let member = group.member(id).cloned()?;
         let before = group.current(id);
         let wants = |topic| group.wants(&member, topic, self.inputs.topics);
-        let after = Rc::new(group.next_step(
+        let after = Arc::new(group.next_step(
             &before,
             &group.target(id),
             &wants,

@@ -8,7 +8,6 @@
 //! was assigned (KIP-1251).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::sync::Arc;
 
 use engine::ids::{PartitionIndex, TopicId};
@@ -25,7 +24,7 @@ pub(super) const RECORD_OVERHEAD: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The group.
-    pub group: Rc<str>,
+    pub group: Arc<str>,
     /// The record's content.
     pub change: Change,
 }
@@ -39,15 +38,15 @@ pub enum Change {
     /// no consequence: [`GroupValue::topics_hash`] took its place.
     PartitionMetadata(Option<Vec<TopicValue>>),
     /// Type 5: a member's metadata and subscription.
-    Member(Rc<str>, Option<Rc<MemberValue>>),
+    Member(Arc<str>, Option<Arc<MemberValue>>),
     /// Type 6: the epoch that the target assignment was made for.
     TargetEpoch(Option<i32>),
     /// Type 7: a member's target assignment.
-    Target(Rc<str>, Option<Rc<Partitions>>),
+    Target(Arc<str>, Option<Arc<Partitions>>),
     /// Type 8: a member's current assignment.
-    Current(Rc<str>, Option<Rc<Current>>),
+    Current(Arc<str>, Option<Arc<Current>>),
     /// Type 16: the topics that a regular expression stands for.
-    Pattern(Rc<str>, Option<Rc<PatternValue>>),
+    Pattern(Arc<str>, Option<Arc<PatternValue>>),
 }
 
 /// A group.
@@ -79,7 +78,7 @@ pub struct TopicValue {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberValue {
     /// Its `group.instance.id`, if it is static.
-    pub instance: Option<Rc<str>>,
+    pub instance: Option<Arc<str>>,
     /// The rack that it is in.
     pub rack: Option<String>,
     /// Its client id.
@@ -89,7 +88,7 @@ pub struct MemberValue {
     /// The topics that it is subscribed to, by name.
     pub topics: Names,
     /// The same by a regular expression; never empty.
-    pub pattern: Option<Rc<str>>,
+    pub pattern: Option<Arc<str>>,
     /// How long it may take to give up partitions, in milliseconds.
     pub rebalance_ms: i32,
     /// The assignor that it prefers.
@@ -104,7 +103,7 @@ pub struct ClassicMember {
     /// How long it may be silent, in milliseconds.
     pub session_ms: i32,
     /// Its protocols, preferred first: name and subscription.
-    pub protocols: Vec<(String, Rc<[u8]>)>,
+    pub protocols: Vec<(String, Arc<[u8]>)>,
 }
 
 /// Partitions of a member, with the group's epoch at which it was given each.
@@ -218,16 +217,16 @@ impl Record {
             return Err(BytesError::Version(key_type));
         }
         let group = key.string()?.into();
-        let mut second = || key.string().map(Rc::<str>::from);
+        let mut second = || key.string().map(Arc::<str>::from);
         let change = match key_type {
             3 => Change::Group(value.map(GroupValue::load).transpose()?),
             4 => Change::PartitionMetadata(value.map(load_topics).transpose()?),
-            5 => Change::Member(second()?, value.map(MemberValue::load).transpose()?.map(Rc::new)),
+            5 => Change::Member(second()?, value.map(MemberValue::load).transpose()?.map(Arc::new)),
             6 => Change::TargetEpoch(value.map(load_epoch).transpose()?),
-            7 => Change::Target(second()?, value.map(load_target).transpose()?.map(Rc::new)),
-            8 => Change::Current(second()?, value.map(Current::load).transpose()?.map(Rc::new)),
+            7 => Change::Target(second()?, value.map(load_target).transpose()?.map(Arc::new)),
+            8 => Change::Current(second()?, value.map(Current::load).transpose()?.map(Arc::new)),
             _ => {
-                Change::Pattern(second()?, value.map(PatternValue::load).transpose()?.map(Rc::new))
+                Change::Pattern(second()?, value.map(PatternValue::load).transpose()?.map(Arc::new))
             }
         };
         Ok(Record { group, change })
@@ -337,12 +336,12 @@ impl MemberValue {
         let mut value = Reader::flexible(bytes, VERSION)?;
         let owned = |text: Option<&str>| text.map(String::from);
         let mut member = MemberValue {
-            instance: value.nullable_string()?.map(Rc::from),
+            instance: value.nullable_string()?.map(Arc::from),
             rack: owned(value.nullable_string()?),
             client_id: value.string()?.into(),
             client_host: value.string()?.into(),
             topics: value.list(1, |topic| topic.string().map(String::from))?,
-            pattern: value.nullable_string()?.filter(|text| !text.is_empty()).map(Rc::from),
+            pattern: value.nullable_string()?.filter(|text| !text.is_empty()).map(Arc::from),
             rebalance_ms: value.i32()?,
             assignor: owned(value.nullable_string()?),
             classic: None,

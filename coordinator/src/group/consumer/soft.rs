@@ -2,7 +2,7 @@
 //! over rebuilds it ([`Soft::take_up`]).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::mutants::armed;
@@ -28,8 +28,8 @@ pub(super) enum Alarm {
 /// The soft state of one group.
 #[derive(Clone, Default, Debug)]
 pub struct Soft {
-    by_time: BTreeSet<(Instant, Alarm, Rc<str>)>,
-    by_alarm: BTreeMap<(Rc<str>, Alarm), Instant>,
+    by_time: BTreeSet<(Instant, Alarm, Arc<str>)>,
+    by_alarm: BTreeMap<(Arc<str>, Alarm), Instant>,
     /// The state that the group's epoch reflects: when topics last changed, and how many times
     /// patterns were resolved.
     pub(super) topics_seen: Option<Seen>,
@@ -103,26 +103,26 @@ impl Soft {
         self.by_time.first().map(|(at, ..)| *at)
     }
 
-    pub(super) fn set(&mut self, id: &Rc<str>, alarm: Alarm, at: Instant) {
+    pub(super) fn set(&mut self, id: &Arc<str>, alarm: Alarm, at: Instant) {
         self.unset(id, alarm);
         self.by_alarm.insert((id.clone(), alarm), at);
         self.by_time.insert((at, alarm, id.clone()));
     }
 
-    pub(super) fn set_once(&mut self, id: &Rc<str>, alarm: Alarm, at: Instant) {
+    pub(super) fn set_once(&mut self, id: &Arc<str>, alarm: Alarm, at: Instant) {
         if !self.by_alarm.contains_key(&(id.clone(), alarm)) {
             self.set(id, alarm, at);
         }
     }
 
-    pub(super) fn unset(&mut self, id: &Rc<str>, alarm: Alarm) {
+    pub(super) fn unset(&mut self, id: &Arc<str>, alarm: Alarm) {
         if let Some(at) = self.by_alarm.remove(&(id.clone(), alarm)) {
             self.by_time.remove(&(at, alarm, id.clone()));
         }
     }
 
     /// A member whose deadline has passed.
-    pub(super) fn due(&mut self, now: Instant) -> Option<Rc<str>> {
+    pub(super) fn due(&mut self, now: Instant) -> Option<Arc<str>> {
         if self.by_time.first()?.0 > now {
             return None;
         }
@@ -132,7 +132,7 @@ impl Soft {
     }
 
     /// Forgets a member.
-    pub(super) fn forget(&mut self, id: &Rc<str>) {
+    pub(super) fn forget(&mut self, id: &Arc<str>) {
         for alarm in [Alarm::Session, Alarm::Rebalance, Alarm::Join, Alarm::Sync] {
             self.unset(id, alarm);
         }
@@ -141,7 +141,7 @@ impl Soft {
     /// Restarts a member's session.
     pub(super) fn watch(
         &mut self,
-        id: &Rc<str>,
+        id: &Arc<str>,
         member: &MemberValue,
         times: &Times,
         now: Instant,
@@ -153,7 +153,7 @@ impl Soft {
     /// restart.
     pub(super) fn watch_revocation(
         &mut self,
-        id: &Rc<str>,
+        id: &Arc<str>,
         member: &MemberValue,
         current: &Current,
         config: &ConsumerConfig,

@@ -1,7 +1,7 @@
 //! The combined subscriptions of a group: the topics, their hash, and a new target.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::TopicId;
 use engine::mutants::armed;
@@ -61,7 +61,7 @@ impl ConsumerGroup {
         life: &super::Soft,
         seen: Seen,
         matching: impl Fn(&str) -> Option<Found>,
-    ) -> (Vec<Rc<str>>, bool) {
+    ) -> (Vec<Arc<str>>, bool) {
         let all = self.pattern_users.keys().take_while(|_| life.topics_seen != Some(seen));
         let all = all.map(|text| (life.compared.at(text), text));
         let mut due = BTreeSet::from_iter(all.filter(|(at, _)| *at != Some(seen)));
@@ -147,7 +147,7 @@ impl ConsumerGroup {
     pub(super) fn assignor(&self, config: &ConsumerConfig) -> Assignor {
         let votes = |assignor: Assignor| {
             let prefers =
-                |member: &&Rc<MemberValue>| member.assignor.as_deref() == Some(assignor.name());
+                |member: &&Arc<MemberValue>| member.assignor.as_deref() == Some(assignor.name());
             self.members.values().filter(prefers).count()
         };
         let mut best = (*config.assignors.first().expect("there is one"), 0);
@@ -162,28 +162,28 @@ impl ConsumerGroup {
 
     /// The records that bring the target up to the current epoch.
     pub(super) fn new_target(&self, config: &ConsumerConfig, topics: &dyn Topics) -> Vec<Change> {
-        let mut ids: BTreeSet<&Rc<str>> = self.members.keys().collect();
+        let mut ids: BTreeSet<&Arc<str>> = self.members.keys().collect();
         if armed(config.mutant) == Some(Mutant::LeaversAssigned) {
             ids.extend(self.targets.keys());
         }
         let nothing = MemberValue::nothing();
-        let of = |id: &Rc<str>| self.members.get(id).map_or(&nothing, |member| &**member);
-        let wanted: Vec<Rc<BTreeSet<TopicId>>> =
+        let of = |id: &Arc<str>| self.members.get(id).map_or(&nothing, |member| &**member);
+        let wanted: Vec<Arc<BTreeSet<TopicId>>> =
             if armed(config.mutant) == Some(Mutant::LeaversAssigned) {
                 let all = self.members.values().flat_map(|member| self.wanted(member, topics));
-                let all = Rc::new(all.collect());
-                ids.iter().map(|_| Rc::clone(&all)).collect()
+                let all = Arc::new(all.collect());
+                ids.iter().map(|_| Arc::clone(&all)).collect()
             } else {
                 // Many members may want many topics, and mostly they want the same.
                 let mut known = BTreeMap::new();
                 let wanted = ids.iter().map(|id| {
                     let member = of(id);
                     let wanted = known.entry((&member.topics, &member.pattern));
-                    wanted.or_insert_with(|| Rc::new(self.wanted(member, topics))).clone()
+                    wanted.or_insert_with(|| Arc::new(self.wanted(member, topics))).clone()
                 });
                 wanted.collect()
             };
-        let before: Vec<Rc<Partitions>> = ids.iter().map(|id| self.target(id)).collect();
+        let before: Vec<Arc<Partitions>> = ids.iter().map(|id| self.target(id)).collect();
         let consumers: Vec<Consumer<'_>> = (ids.iter().zip(&wanted).zip(&before))
             .map(|((id, topics), before)| Consumer {
                 id,
@@ -198,7 +198,7 @@ impl ConsumerGroup {
         let mut changes = Vec::new();
         for ((id, now), before) in ids.into_iter().zip(target).zip(&before) {
             if now != **before || !self.targets.contains_key(id) {
-                changes.push(Change::Target(id.clone(), Some(Rc::new(now))));
+                changes.push(Change::Target(id.clone(), Some(Arc::new(now))));
             }
         }
         changes.push(Change::TargetEpoch(Some(self.epoch)));

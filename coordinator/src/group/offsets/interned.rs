@@ -3,7 +3,7 @@
 //! The numbers index no array. One late name would keep all of that alive, and nothing counts such memory.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// Hands out numbers in turn, and begins again after the last one.
 #[derive(Clone, Default)]
@@ -21,14 +21,14 @@ impl Numbers {
 /// Names and their numbers, which depend on nothing but the calls.
 #[derive(Clone, Default)]
 pub struct Names {
-    by_name: BTreeMap<Rc<str>, u32>,
+    by_name: BTreeMap<Arc<str>, u32>,
     by_number: BTreeMap<u32, Slot>,
     numbers: Numbers,
 }
 
 #[derive(Clone)]
 struct Slot {
-    name: Rc<str>,
+    name: Arc<str>,
     /// The reference count.
     holders: u32,
 }
@@ -40,7 +40,7 @@ impl Names {
     }
 
     /// Gives a number to a name that has none. Its reference count starts at zero.
-    pub fn add(&mut self, name: Rc<str>) -> u32 {
+    pub fn add(&mut self, name: Arc<str>) -> u32 {
         let number = self.numbers.take(|it| self.by_number.contains_key(&it));
         self.by_number.insert(number, Slot { name: name.clone(), holders: 0 });
         let before = self.by_name.insert(name, number);
@@ -68,7 +68,7 @@ impl Names {
     }
 
     /// The name of a number that is in use.
-    pub fn name(&self, number: u32) -> &Rc<str> {
+    pub fn name(&self, number: u32) -> &Arc<str> {
         &self.by_number[&number].name
     }
 }

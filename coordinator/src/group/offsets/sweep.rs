@@ -9,7 +9,6 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use engine::ids::TopicId;
@@ -45,9 +44,9 @@ struct Walk {
     /// The pending offset to go on with. Those come first, because their transaction may commit them meanwhile.
     pending: Option<OffsetKey>,
     /// The group to go on with, or the last one that is done.
-    from: Bound<Rc<str>>,
+    from: Bound<Arc<str>>,
     /// The offset of that group that was looked at last, if it is not done.
-    inside: Option<(Rc<str>, i32)>,
+    inside: Option<(Arc<str>, i32)>,
     /// Deleted topics. Only offsets committed before the deletion are removed, because the topic
     /// may have been created again.
     gone: BTreeMap<Arc<str>, Timestamp>,
@@ -156,7 +155,7 @@ impl Walk {
     fn go_on(
         &mut self,
         seen: Observed<'_, Groups>,
-        live: &BTreeMap<Rc<str>, Live>,
+        live: &BTreeMap<Arc<str>, Live>,
         topics: &View,
         records: &mut Vec<Record>,
     ) -> bool {
@@ -215,7 +214,7 @@ impl Walk {
         &mut self,
         seen: Observed<'_, Groups>,
         topics: &View,
-        name: &Rc<str>,
+        name: &Arc<str>,
         life: Life<'_>,
         room: &mut Room,
         records: &mut Vec<Record>,
@@ -274,7 +273,7 @@ impl Life<'_> {
     }
 
     /// Forgets the group itself, if there is room for that now.
-    fn end(&self, name: &Rc<str>, room: &mut Room, records: &mut Vec<Record>) {
+    fn end(&self, name: &Arc<str>, room: &mut Room, records: &mut Vec<Record>) {
         let bytes = name.len() + TOMBSTONE_BYTES;
         match self {
             Life::Classic { .. } if room.take(bytes) => {

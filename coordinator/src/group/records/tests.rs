@@ -135,7 +135,7 @@ fn a_group_is_written_and_read_in_every_version() {
     v3.extend([bytes![2i16, "m1", -1i16], tail(), bytes![300_000i32, 45_000i32], blobs()].concat());
     v3.extend(bytes![2i16, "m2", 2i16, "i2"]);
     v3.extend([tail(), bytes![300_000i32, 45_000i32], blobs()].concat());
-    let group = Record::Classic("grp".into(), Some(Rc::new(value.clone())));
+    let group = Record::Classic("grp".into(), Some(Arc::new(value.clone())));
     assert_eq!(group.store(), (Some(key.clone()), Some(v3.clone())));
     let compact = || bytes![2u8, "c", 3u8, "/h", 300_000i32, 45_000i32, 4u8, "sub", 1u8, 0u8];
     let v4 = [
@@ -165,7 +165,7 @@ fn a_group_is_written_and_read_in_every_version() {
         (v4, value),
     ] {
         let loaded = load(&key, Some(&bytes)).unwrap();
-        assert_eq!(loaded, Record::Classic("grp".into(), Some(Rc::new(expected))));
+        assert_eq!(loaded, Record::Classic("grp".into(), Some(Arc::new(expected))));
         for cut in 0..bytes.len() {
             assert!(load(&key, Some(&bytes[..cut])).is_err(), "{cut} of {bytes:x?}");
         }
@@ -177,10 +177,10 @@ fn a_group_is_written_and_read_in_every_version() {
 fn an_empty_group_has_no_protocol_and_no_leader() {
     let value = ClassicValue { protocol: None, leader: None, members: vec![], ..group_value() };
     let bytes = bytes![3i16, 8i16, "consumer", 4i32, -1i16, -1i16, 77i64, 0i32];
-    let stored = Record::Classic("grp".into(), Some(Rc::new(value.clone()))).store();
+    let stored = Record::Classic("grp".into(), Some(Arc::new(value.clone()))).store();
     assert_eq!(stored.1, Some(bytes.clone()));
     let loaded = load(&bytes![2i16, 3i16, "grp"], Some(&bytes)).unwrap();
-    assert_eq!(loaded, Record::Classic("grp".into(), Some(Rc::new(value))));
+    assert_eq!(loaded, Record::Classic("grp".into(), Some(Arc::new(value))));
 }
 
 #[test]

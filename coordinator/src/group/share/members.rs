@@ -4,7 +4,7 @@
 //! state. A new coordinator computes it again from the stored assignments, which the assignor keeps.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::ids::TopicId;
@@ -80,11 +80,11 @@ pub(in crate::group) struct Target {
     /// The subscribed topics that existed, and the [version](Topics::changed) in which that was last true.
     topics: BTreeMap<String, (TopicId, i32)>,
     topics_checked: i64,
-    assignments: BTreeMap<Rc<str>, Partitions>,
+    assignments: BTreeMap<Arc<str>, Partitions>,
 }
 
 /// The members of a group, with the change that is being decided.
-type Members<'a> = BTreeMap<&'a Rc<str>, &'a Member>;
+type Members<'a> = BTreeMap<&'a Arc<str>, &'a Member>;
 
 fn subscribed(members: &Members<'_>, view: &View) -> BTreeMap<String, (TopicId, i32)> {
     let names: BTreeSet<_> = members.values().flat_map(|member| &member.topics).collect();
@@ -105,7 +105,7 @@ impl Target {
             current: previous.and_then(|it| it.assignments.get(*id)).unwrap_or(&member.assignment),
         });
         let assigned = assignor::assign(&subscribers.collect::<Vec<_>>(), &topics);
-        let assignments = members.keys().map(|id| Rc::clone(id)).zip(assigned).collect();
+        let assignments = members.keys().map(|id| Arc::clone(id)).zip(assigned).collect();
         Target { epoch, computed_at: now, topics, topics_checked: view.changed(), assignments }
     }
 }
@@ -161,7 +161,7 @@ pub(super) fn heartbeat(
     beat: Heartbeat,
 ) -> Result<HeartbeatReply, Fault> {
     let known = admit(decision, &beat)?;
-    let id: Rc<str> = beat.member.into();
+    let id: Arc<str> = beat.member.into();
     if beat.epoch == LEAVE_EPOCH {
         remove(decision, soft, &id);
         let assignment = None;
@@ -216,7 +216,7 @@ pub(super) fn heartbeat(
 fn retarget(
     decision: &mut Decision<'_>,
     soft: &mut Soft,
-    sender: (&Rc<str>, &Member),
+    sender: (&Arc<str>, &Member),
     mut is_changed: bool,
     times: &Times,
 ) -> i32 {
@@ -248,7 +248,7 @@ fn retarget(
 }
 
 /// Removes a member, if it is one. Its records return when its connections close or its locks expire.
-fn remove(decision: &mut Decision<'_>, soft: &mut Soft, id: &Rc<str>) {
+fn remove(decision: &mut Decision<'_>, soft: &mut Soft, id: &Arc<str>) {
     let Some(group) = decision.group.filter(|group| group.members.contains_key(id)) else { return };
     decision.record(Change::Member(id.clone(), None));
     decision.record(Change::Epoch(Some(group.epoch + 1)));
@@ -263,7 +263,7 @@ fn remove(decision: &mut Decision<'_>, soft: &mut Soft, id: &Rc<str>) {
 pub(in crate::group) fn on_silence(
     seen: Observed<'_, Groups>,
     soft: &mut Soft,
-    (group, member): (&str, &Rc<str>),
+    (group, member): (&str, &Arc<str>),
     out: &mut Outcome<Groups>,
 ) {
     tracing::info!(group, %member, "a member of a share group has timed out");

@@ -9,7 +9,7 @@
 //! | 10003 | topic id, partition | [`PartitionState`] |
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 
@@ -35,7 +35,7 @@ const STATES: [StoredState; 4] = [
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The group.
-    pub group: Rc<str>,
+    pub group: Arc<str>,
     /// The rest of the key, and the value.
     pub change: Change,
 }
@@ -46,7 +46,7 @@ pub enum Change {
     /// The group and its epoch. This tombstone is the group's last.
     Epoch(Option<i32>),
     /// A member.
-    Member(Rc<str>, Option<Member>),
+    Member(Arc<str>, Option<Member>),
     /// A topic that the group consumes.
     Topic(TopicId, Option<TopicState>),
     /// The window of a partition.

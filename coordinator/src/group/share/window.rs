@@ -15,7 +15,7 @@
 //! Locks are not stored: the next leader finds those records available, and the try in progress uncounted.
 
 use std::ops::Range;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::mutants::armed;
@@ -25,13 +25,11 @@ use super::Mutant;
 
 mod acknowledge;
 mod acquire;
-mod detached;
 mod snapshot;
 
 pub use acknowledge::{Acknowledgements, Answer, Refusal};
 pub use acquire::{Acquired, Acquisition, Batch, BatchKind, Demand};
 #[doc(hidden)]
-pub use detached::DetachedWindow;
 pub use snapshot::{Save, Snapshot, StoredRun, StoredState};
 
 /// A group's settings for its windows.
@@ -68,7 +66,7 @@ pub enum State {
     /// A member holds it.
     Acquired {
         /// The member's id.
-        member: Rc<str>,
+        member: Arc<str>,
         /// The end of the lock.
         until: Instant,
     },

@@ -1,7 +1,6 @@
 //! The members of a streams group: they join, stay and leave by heartbeat, or time out.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -157,11 +156,11 @@ impl Heartbeat {
 /// A group with the changes that are being decided.
 struct Decision<'a> {
     seen: Observed<'a, Groups>,
-    name: Rc<str>,
+    name: Arc<str>,
     group: &'a StreamsGroup,
     /// The sender's id, and the id under which it is stored. They differ for a static member that returns.
-    id: Rc<str>,
-    stored_id: Option<&'a Rc<str>>,
+    id: Arc<str>,
+    stored_id: Option<&'a Arc<str>>,
     records: &'a mut Vec<Record>,
 }
 
@@ -174,7 +173,7 @@ pub(super) fn decide(
 ) -> Result<HeartbeatReply, Fault> {
     beat.check(name, seen.config.records_bytes_max)?;
     let (new, found) = (StreamsGroup::default(), find(seen.hard, name));
-    let name: Rc<str> = found.map_or_else(|| name.into(), |it| it.0.clone());
+    let name: Arc<str> = found.map_or_else(|| name.into(), |it| it.0.clone());
     let mut records = match found {
         Some(_) => Vec::new(),
         None => make_room(seen, soft, &name, beat.epoch)?,
@@ -182,7 +181,7 @@ pub(super) fn decide(
     let group = found.map_or(&new, |it| it.1);
     let stored_id = identify(group, &beat, seen.config.streams.members_max)?;
     let topology = choose_topology(group, &beat)?;
-    let id: Rc<str> = (*beat.member).into();
+    let id: Arc<str> = (*beat.member).into();
     let mut decision = Decision { seen, name, group, id, stored_id, records: &mut records };
     let reply = match beat.epoch {
         LEAVE_EPOCH | AWAY_EPOCH => decision.leave(soft, &beat),
@@ -196,7 +195,7 @@ pub(super) fn decide(
 fn make_room(
     seen: Observed<'_, Groups>,
     soft: &Soft,
-    name: &Rc<str>,
+    name: &Arc<str>,
     epoch: i32,
 ) -> Result<Vec<Record>, Fault> {
     let found = seen.hard.groups.get(name);
@@ -224,7 +223,7 @@ fn identify<'a>(
     group: &'a StreamsGroup,
     beat: &Heartbeat,
     members_max: usize,
-) -> Result<Option<&'a Rc<str>>, Fault> {
+) -> Result<Option<&'a Arc<str>>, Fault> {
     let own = group.current.get_key_value(&*beat.member);
     let is_holder = |it: &Member| it.instance == beat.instance;
     let is_as_stored =
@@ -278,7 +277,7 @@ impl Decision<'_> {
         self.records.push(record(&self.name, change));
     }
 
-    fn alarm(&self, member: &Rc<str>) -> Alarm {
+    fn alarm(&self, member: &Arc<str>) -> Alarm {
         Alarm::StreamsMember(self.name.clone(), member.clone())
     }
 
@@ -450,14 +449,14 @@ impl Decision<'_> {
     fn raise_epoch(
         &mut self,
         live: &mut Live,
-        (topology, plan): (&Topology, &Rc<Plan>),
+        (topology, plan): (&Topology, &Arc<Plan>),
         standbys: usize,
         is_new: bool,
     ) -> i32 {
         let before = self.group.epochs;
         let validated_topology = if plan.obstacle.is_none() { topology.epoch } else { -1 };
-        let is_same = |it: &(Rc<Plan>, usize)| {
-            (Rc::ptr_eq(&it.0, plan) || it.0.tasks == plan.tasks) && it.1 == standbys
+        let is_same = |it: &(Arc<Plan>, usize)| {
+            (Arc::ptr_eq(&it.0, plan) || it.0.tasks == plan.tasks) && it.1 == standbys
         };
         let is_same = live.wanted.as_ref().is_some_and(is_same)
             && validated_topology == before.validated_topology;
@@ -471,7 +470,7 @@ impl Decision<'_> {
     }
 
     /// The other members.
-    fn others(&self) -> impl Iterator<Item = (&Rc<str>, &Member, &Current)> {
+    fn others(&self) -> impl Iterator<Item = (&Arc<str>, &Member, &Current)> {
         let others = self.group.members.iter().filter(|it| Some(it.0) != self.stored_id);
         others.filter_map(|(id, member)| Some((id, member, self.group.current.get(id)?)))
     }
@@ -500,7 +499,8 @@ impl Decision<'_> {
         });
         let assigned = assignor::assign(plan, standbys, &Vec::from_iter(candidates));
         let assigned = assigned.into_iter().chain(std::iter::repeat(Tasks::default()));
-        let tasks = able.keys().chain(stale.keys()).map(|id| Rc::clone(id)).zip(assigned).collect();
+        let tasks =
+            able.keys().chain(stale.keys()).map(|id| Arc::clone(id)).zip(assigned).collect();
         Target { epoch, computed_at: self.seen.at.now, tasks }
     }
 
@@ -560,10 +560,10 @@ impl Decision<'_> {
 }
 
 impl Live {
-    fn plan_for(&mut self, topology: &Topology, topics: &dyn Topics) -> Rc<Plan> {
+    fn plan_for(&mut self, topology: &Topology, topics: &dyn Topics) -> Arc<Plan> {
         self.plan.take_if(|it| it.0 != topics.changed());
         self.plan
-            .get_or_insert_with(|| (topics.changed(), Rc::new(topology.plan(topics))))
+            .get_or_insert_with(|| (topics.changed(), Arc::new(topology.plan(topics))))
             .1
             .clone()
     }
@@ -573,7 +573,7 @@ impl Live {
     }
 }
 
-fn live_of<'s>(seen: Observed<'_, Groups>, soft: &'s mut Soft, name: &Rc<str>) -> &'s mut Live {
+fn live_of<'s>(seen: Observed<'_, Groups>, soft: &'s mut Soft, name: &Arc<str>) -> &'s mut Live {
     let endpoints_epoch = (seen.at.random[1] >> 34) as i32 + 1;
     soft.streams.entry(name.clone()).or_insert_with(|| Live { endpoints_epoch, ..Live::default() })
 }
@@ -581,8 +581,8 @@ fn live_of<'s>(seen: Observed<'_, Groups>, soft: &'s mut Soft, name: &Rc<str>) -
 /// Removes a member. Its tasks are released at once.
 fn remove(
     soft: &mut Soft,
-    (name, group): (&Rc<str>, &StreamsGroup),
-    id: &Rc<str>,
+    (name, group): (&Arc<str>, &StreamsGroup),
+    id: &Arc<str>,
     records: &mut Vec<Record>,
 ) {
     let epochs = Epochs { group: group.epochs.group + 1, ..group.epochs };
@@ -607,7 +607,7 @@ fn remove(
 pub(in crate::group) fn on_timeout(
     seen: Observed<'_, Groups>,
     soft: &mut Soft,
-    (name, member): (&Rc<str>, &Rc<str>),
+    (name, member): (&Arc<str>, &Arc<str>),
     out: &mut Outcome<Groups>,
 ) {
     if let Some(group) = seen.hard.streams.get(name).filter(|it| it.members.contains_key(member)) {

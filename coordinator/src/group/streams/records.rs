@@ -11,7 +11,6 @@
 //! Kafka also stores the target, under 20 and 21. Those are passed over.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::sync::Arc;
 
 use super::topology::{InternalTopic, Subtopology, Topology};
@@ -33,7 +32,7 @@ const UNRELEASED_TASKS: i8 = 3;
 #[non_exhaustive]
 pub struct Record {
     /// The group.
-    pub group: Rc<str>,
+    pub group: Arc<str>,
     /// The rest of the key, and the value.
     pub change: Change,
 }
@@ -47,9 +46,9 @@ pub enum Change {
     /// Its topology.
     Topology(Option<Arc<Topology>>),
     /// A member.
-    Member(Rc<str>, Option<Member>),
+    Member(Arc<str>, Option<Member>),
     /// A member's epoch and tasks.
-    Current(Rc<str>, Option<Current>),
+    Current(Arc<str>, Option<Current>),
 }
 
 /// The epochs of a group.

@@ -51,7 +51,7 @@ fn ongoing() -> Transaction {
 }
 
 fn record(transaction: &Transaction) -> Record {
-    Record::Transaction("copy".into(), Some(Rc::new(transaction.clone())))
+    Record::Transaction("copy".into(), Some(Arc::new(transaction.clone())))
 }
 
 #[test]

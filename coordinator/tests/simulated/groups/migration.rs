@@ -1,7 +1,7 @@
 //! Groups that change their protocol while they live, and members of both protocols in one group.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::group::assignor::Partitions;
@@ -18,7 +18,7 @@ use super::steps::{Fixture, joining, living};
 use crate::kit::{self, Draw};
 
 /// A subscription of version 2: topics, what it has, and since when.
-fn said(topics: &[&str], owned: &Named, generation: i32) -> Rc<[u8]> {
+fn said(topics: &[&str], owned: &Named, generation: i32) -> Arc<[u8]> {
     let mut bytes = vec![0, 2];
     bytes.extend((topics.len() as i32).to_be_bytes());
     for topic in topics {
@@ -194,7 +194,7 @@ fn what_cannot_go_over_stays() {
     classic.members[1].assignment = embedded::write_assignment(2, &named("t", 2..4)).into();
     let shared = UpgradeError::Shared { topic: "t".into(), partition: PartitionIndex(2) };
     assert_eq!(fixture.upgrade(&classic), Err(shared));
-    classic.members[1].assignment = Rc::from(&[0u8, 1, 2][..]);
+    classic.members[1].assignment = Arc::from(&[0u8, 1, 2][..]);
     assert!(matches!(fixture.upgrade(&classic), Err(UpgradeError::Unreadable { .. })));
     fixture.config.members_max = 1;
     assert_eq!(fixture.upgrade(&two()), Err(UpgradeError::TooLarge));

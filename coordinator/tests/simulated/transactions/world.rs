@@ -4,7 +4,7 @@
 //! from one seed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use coordinator::group::request::CommitOffsets;
 use coordinator::group::{self, GroupConfig, Groups};
@@ -188,7 +188,7 @@ impl World {
             started: None,
             bumped: false,
         };
-        let record = Record::Transaction(format!("t{task}").into(), Some(Rc::new(transaction)));
+        let record = Record::Transaction(format!("t{task}").into(), Some(Arc::new(transaction)));
         let (key, value) = record.store();
         Some(Entry::Plain(key, value))
     }
@@ -223,7 +223,7 @@ impl World {
         if (0..TASKS).any(|task| groups.hard.pending.has_group(&format!("g{task}"))) {
             self.oracle.fail("NoHangingTransaction", "offsets are pending".into());
         }
-        let open = |one: &&Rc<Transaction>| {
+        let open = |one: &&Arc<Transaction>| {
             one.state == State::Ongoing
                 || matches!(one.state.name(), "PrepareCommit" | "PrepareAbort")
         };

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use coordinator::group::share::window::{DetachedWindow, Window};
+use coordinator::group::share::window::Window;
 use engine::env::Queue;
 use engine::ids::{LeaderEpoch, TopicPartition};
 use engine::time::Instant;
@@ -17,7 +17,7 @@ use crate::share::batches::Density;
 pub(crate) struct Packed {
     group: Arc<str>,
     leader_epoch: LeaderEpoch,
-    window: DetachedWindow,
+    window: Window,
     used_at: Instant,
     density: Density,
 }
@@ -44,15 +44,33 @@ pub(crate) fn is_at_rest<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> boo
 /// Ends the share partitions of a partition that [is at rest](is_at_rest), and takes their windows.
 pub(crate) fn pack<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> Vec<Packed> {
     let pack = |share: Rc<SharePartition<E>>| {
-        let window = share.window.take().expect("it is open").detach();
-        share.end();
-        let (group, leader_epoch) = (share.group.name.clone(), share.leader_epoch);
-        Packed {
+        // The pattern names each field, so that a new one cannot stay behind unnoticed.
+        let SharePartition {
             group,
             leader_epoch,
             window,
-            used_at: share.used_at.get(),
-            density: share.density.get(),
+            used_at,
+            density,
+            id: _,
+            partition: _,
+            changes: _,
+            confirmed: _,
+            error: _,
+            reported: _,
+            reads: _,
+            waiters: _,
+            is_queued: _,
+            is_writing_letters: _,
+            letter_error: _,
+        } = &*share;
+        let window = window.take().expect("it is open");
+        share.end();
+        Packed {
+            group: group.name.clone(),
+            leader_epoch: *leader_epoch,
+            window,
+            used_at: used_at.get(),
+            density: density.get(),
         }
     };
     all_of(shard, id).into_iter().map(pack).collect()
@@ -63,7 +81,7 @@ pub(crate) fn unpack<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, packed: Pa
     let is_same_term =
         |it: &replication::Partition<E>| it.is_leader() && it.epoch() == packed.leader_epoch;
     let Some(partition) = shard.opened(id).filter(is_same_term) else { return };
-    let (share, window) = (begin(shard, &packed.group, partition), packed.window.attach());
+    let (share, window) = (begin(shard, &packed.group, partition), packed.window);
     share.reported.set(window.counts());
     share.window.replace(Some(window));
     share.used_at.set(packed.used_at);

@@ -72,7 +72,7 @@ fn members_of_both_protocols() {
         "00"
     );
     golden(
-        Change::Member("m".into(), Some(Rc::new(member.clone()))),
+        Change::Member("m".into(), Some(Arc::new(member.clone()))),
         "000500016700016d",
         Some(value),
     );
@@ -83,14 +83,14 @@ fn members_of_both_protocols() {
     member.assignor = None;
     member.classic = Some(ClassicMember {
         session_ms: 10,
-        protocols: vec![("p".into(), Rc::from(&b"xyz"[..]))],
+        protocols: vec![("p".into(), Arc::from(&b"xyz"[..]))],
     });
     let value = concat!(
         "0000", "00", "0272", "0263", "032f68", "03", "0261", "036263", "00", "000493e0", "00",
         // One tagged field, 0, of 14 bytes: a struct that is there, 10 ms, one protocol.
         "01", "000e", "01", "0000000a", "02", "0270", "0478797a", "00", "00"
     );
-    golden(Change::Member("m".into(), Some(Rc::new(member))), "000500016700016d", Some(value));
+    golden(Change::Member("m".into(), Some(Arc::new(member))), "000500016700016d", Some(value));
     golden(Change::Member("m".into(), None), "000500016700016d", None);
 }
 
@@ -98,7 +98,11 @@ fn members_of_both_protocols() {
 fn targets_and_what_members_have() {
     let partitions = Partitions::from([(topic(), [PartitionIndex(1), PartitionIndex(4)].into())]);
     let value = format!("0000{}{TOPIC}{}", "02", "0300000001000000040000");
-    golden(Change::Target("m".into(), Some(Rc::new(partitions))), "000700016700016d", Some(&value));
+    golden(
+        Change::Target("m".into(), Some(Arc::new(partitions))),
+        "000700016700016d",
+        Some(&value),
+    );
     golden(Change::Target("m".into(), None), "000700016700016d", None);
 
     let current = Current {
@@ -119,7 +123,7 @@ fn targets_and_what_members_have() {
         "0200000002",
         "0100050200000004"
     );
-    golden(Change::Current("m".into(), Some(Rc::new(current))), "000800016700016d", Some(&value));
+    golden(Change::Current("m".into(), Some(Arc::new(current))), "000800016700016d", Some(&value));
     golden(Change::Current("m".into(), None), "000800016700016d", None);
 }
 
@@ -136,7 +140,7 @@ fn what_releases_before_wrote_without_epochs_is_read() {
         assigned: [(topic(), [(PartitionIndex(1), 6)].into())].into(),
         revoking: Assigned::new(),
     };
-    assert_eq!(record.change, Change::Current("m".into(), Some(Rc::new(current))));
+    assert_eq!(record.change, Change::Current("m".into(), Some(Arc::new(current))));
 }
 
 #[test]
@@ -147,7 +151,11 @@ fn patterns_and_the_topics_of_old() {
         resolved: Timestamp(9),
     };
     let value = concat!("0000", "03", "0261", "0262", "0000000000000008", "0000000000000009", "00");
-    golden(Change::Pattern("x*".into(), Some(Rc::new(pattern))), "00100001670002782a", Some(value));
+    golden(
+        Change::Pattern("x*".into(), Some(Arc::new(pattern))),
+        "00100001670002782a",
+        Some(value),
+    );
     golden(Change::Pattern("x*".into(), None), "00100001670002782a", None);
 
     let topics = vec![TopicValue {

@@ -1,7 +1,7 @@
 //! Lends records. The leader reads from [`Window::next_offset`], and shows the window the batches that it found.
 
 use std::ops::Range;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use engine::mutants::armed;
 use engine::time::Instant;
@@ -132,7 +132,7 @@ impl Window {
         let Some((last, _)) = fates.last() else { return acquisition };
         self.extend_to(last.end);
         let lock =
-            State::Acquired { member: Rc::from(demand.member), until: now.after(rules.lock) };
+            State::Acquired { member: Arc::from(demand.member), until: now.after(rules.lock) };
         let (mut redelivered, mut has_skipped) = (0, false);
         self.rewrite(&fates, |entry, count, fate| match (fate, &entry.state) {
             (Fate::Lend, _) => {
