@@ -103,8 +103,6 @@ pub struct Config {
     /// Whether this node's clock is separate from the brokers' clocks. False if it is also a
     /// broker.
     pub own_clock: bool,
-    /// A mutant, for tests that prove that they detect it. `None` everywhere else.
-    pub mutant: Option<Mutant>,
 }
 
 impl Config {
@@ -142,7 +140,6 @@ impl Default for Config {
             unclean_election: false,
             flush_messages: 1,
             own_clock: true,
-            mutant: None,
         }
     }
 }

@@ -204,10 +204,6 @@ impl Machine for Groups {
         }
     }
 
-    fn runtime_mutant(config: &GroupConfig) -> Option<runtime::Mutant> {
-        config.runtime_mutant
-    }
-
     fn decide(
         seen: Observed<'_, Groups>,
         soft: &mut Soft,

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::time::Instant;
 use regex::{Regex, RegexBuilder};
 
@@ -71,10 +71,9 @@ pub fn offset_to_copy(
     local: Option<&GroupOffset>,
     last_copied: Option<i64>,
     high_watermark: i64,
-    mutant: Option<Mutant>,
 ) -> Option<GroupOffset> {
     let mut wanted = source.clone();
-    if wanted.offset > high_watermark && armed(mutant) != Some(Mutant::OffsetsUnclamped) {
+    if wanted.offset > high_watermark && !is_active(Mutant::OffsetsUnclamped) {
         // The epoch is that of a record which is not here yet.
         (wanted.offset, wanted.leader_epoch) = (high_watermark, -1);
     }
@@ -107,19 +106,13 @@ pub enum Verdict {
 }
 
 /// The promotion of one topic. It keeps nothing durable: a successor watches the source anew.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Default)]
 pub struct Promotion {
     /// The ends at the last look, and since when the source has had them.
     last: Option<(Vec<Ends>, Instant)>,
-    mutant: Option<Mutant>,
 }
 
 impl Promotion {
-    /// A promotion that has not looked at the source yet.
-    pub fn new(mutant: Option<Mutant>) -> Promotion {
-        Promotion { last: None, mutant }
-    }
-
     /// The sum of the source's ends at the last look.
     pub fn source_sum(&self) -> i64 {
         self.last.iter().flat_map(|(ends, _)| ends).map(|it| it.source).sum()
@@ -127,7 +120,7 @@ impl Promotion {
 
     /// Takes the ends of all partitions that the source has.
     pub fn look(&mut self, ends: &[Ends], now: Instant) -> Verdict {
-        let is_blind = armed(self.mutant) == Some(Mutant::PromotesWhileMoving);
+        let is_blind = is_active(Mutant::PromotesWhileMoving);
         let (before, mut since) = self.last.take().unwrap_or((Vec::new(), now));
         if before.len() != ends.len() {
             since = now;

@@ -84,11 +84,6 @@ pub trait Machine: Sized + 'static {
         true
     }
 
-    /// A mutant of the driver, for tests that prove that they detect it. `None` everywhere else.
-    fn runtime_mutant(_config: &Self::Config) -> Option<Mutant> {
-        None
-    }
-
     /// Whether this request may make the soft state depend on its records. If those are refused, the
     /// driver drops the soft state.
     fn changes_soft(_request: &Self::Request) -> bool {

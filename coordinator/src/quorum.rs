@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, Offset};
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::wait::Watch;
 use openraft::async_runtime::{Mutex, WatchReceiver};
 use openraft::impls::ProgressResponder;
@@ -125,8 +125,6 @@ pub struct Options {
     /// Bytes of records after which a snapshot is taken
     /// (`metadata.log.max.record.bytes.between.snapshots`).
     pub snapshot_bytes: u64,
-    /// A mutant, to prove that tests detect it.
-    pub mutant: Option<Mutant>,
 }
 
 impl Options {
@@ -139,7 +137,6 @@ impl Options {
             election_timeout: Duration::from_millis(300),
             heartbeat: Duration::from_millis(60),
             snapshot_bytes: 20 << 20,
-            mutant: None,
         }
     }
 }
@@ -258,14 +255,14 @@ impl<E: Env> Found<E> {
         options: &Options,
         world: &World,
     ) -> Result<Found<E>, OpenError> {
-        let (me, mutant) = (options.me, options.mutant);
+        let me = options.me;
         env.create_dir(dir).await?;
         let owner = Owner { me, cluster: options.cluster.as_deref() };
-        let (facts, created) = Facts::open(env, dir, owner, mutant).await?;
-        let snapshots = Snapshots::new(env, dir, mutant);
+        let (facts, created) = Facts::open(env, dir, owner).await?;
+        let snapshots = Snapshots::new(env, dir);
         snapshots.discard().await?;
         let newest = snapshots.newest().await?;
-        let log = Entries::open(env, &dir.join("log"), &facts, world, mutant).await?;
+        let log = Entries::open(env, &dir.join("log"), &facts, world).await?;
         let from = newest.as_ref().map_or(0, |newest| end_of(&newest.meta));
         if log.first() > from {
             return Err(OpenError::Gap { from, first: log.first() });
@@ -285,7 +282,7 @@ impl<E: Env> Found<E> {
         memory: &Rc<S>,
         (peers, outbox): (&Peers<E>, &Outbox),
     ) -> Result<Raft<E, S>, OpenError> {
-        let (me, mutant) = (options.me, options.mutant);
+        let me = options.me;
         let lines = Lines {
             env: env.clone(),
             me,
@@ -293,7 +290,7 @@ impl<E: Env> Found<E> {
             outbox: outbox.clone(),
             patience: options.election_timeout,
         };
-        let early = (armed(mutant) == Some(Mutant::ApplyUncommitted)).then(|| {
+        let early = (is_active(Mutant::ApplyUncommitted)).then(|| {
             let memory = memory.clone();
             let early: storage::Early = Rc::new(move |entry| {
                 let _ = apply_to(&*memory, entry);
@@ -301,7 +298,7 @@ impl<E: Env> Found<E> {
             early
         });
         let storage = Storage { log: self.log.clone(), facts: self.facts.clone(), early };
-        let applier = Applier::new(memory, &self.snapshots, &self.state, mutant);
+        let applier = Applier::new(memory, &self.snapshots, &self.state);
         let config = Arc::new(config(options));
         let begun = world.within(Raft::new(me, config, lines, storage, applier)).await;
         let raft = begun.map_err(|fatal| OpenError::Raft(fatal.to_string()))?;

@@ -27,7 +27,7 @@ use std::time::Duration;
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
 use engine::log::ReadError;
-use engine::mutants::armed;
+use engine::mutants::{active, is_active};
 use engine::time::Timestamp;
 use engine::wait::Watch;
 use futures_lite::future;
@@ -261,7 +261,7 @@ impl<E: Env, M: Machine> Inner<E, M> {
                 return Err(RequestError::NotCoordinator);
             }
             if self.replaying.get() {
-                let careless = armed(self.driver.mutant()) == Some(Mutant::AnswersWhileLoading);
+                let careless = is_active(Mutant::AnswersWhileLoading);
                 return careless.then_some(()).ok_or(RequestError::Loading);
             }
             if !self.is_stale() {
@@ -278,7 +278,7 @@ impl<E: Env, M: Machine> Inner<E, M> {
         // Keeping the old state during the replay would double the memory.
         self.hard.take();
         let mut hard = M::Hard::default();
-        let bound = match armed(self.driver.mutant()) {
+        let bound = match active() {
             Some(Mutant::LoadsToWatermark) => self.journal.committed(),
             _ => Offset::MAX,
         };

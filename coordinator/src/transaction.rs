@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::ids::{Offset, ProducerEpoch};
-use engine::mutants::armed;
+use engine::mutants::{active, is_active};
 use engine::time::Instant;
 
 use crate::machine::{Footprint, LISTED_WEIGHT, Machine, Observed, Outcome, Token};
@@ -93,12 +93,11 @@ impl Machine for Transactions {
 
     fn begin(seen: Observed<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {
         sweep::begin(seen, soft);
-        let is = |mutant| armed(seen.config.mutant) == Some(mutant);
         for (id, transaction) in seen.hard {
-            if transaction.state == State::Ongoing && !is(Mutant::TimeoutsForgotten) {
+            if transaction.state == State::Ongoing && !is_active(Mutant::TimeoutsForgotten) {
                 soft.watch(seen, id, transaction);
             }
-            if transaction.state.is_preparing() && !is(Mutant::MarkersForgotten) {
+            if transaction.state.is_preparing() && !is_active(Mutant::MarkersForgotten) {
                 out.effects.push(transaction.markers(id));
             }
         }
@@ -110,10 +109,6 @@ impl Machine for Transactions {
             Request::AddPartitions(all) => all.iter().any(|one| !one.verify_only),
             Request::Describe(_) | Request::List(_) => false,
         }
-    }
-
-    fn runtime_mutant(config: &TransactionConfig) -> Option<runtime::Mutant> {
-        config.runtime_mutant
     }
 
     fn decide(
@@ -143,7 +138,7 @@ impl Machine for Transactions {
             Request::Describe(ids) => Reply::Described(describe::describe(seen.hard, ids)),
             Request::List(list) => Reply::Listed(describe::list(seen, &list)),
         };
-        match armed(seen.config.mutant) {
+        match active() {
             Some(mutant) if early == Some(mutant) => out.reply_now(from, reply),
             _ => out.reply(from, reply),
         }

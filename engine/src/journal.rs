@@ -18,7 +18,7 @@
 //! The `checkpointer` frees the oldest parts, and `parts` adds, wipes and removes files. So the
 //! journal grows with the load, and keeps no record for a minute.
 //!
-//! After a crash [`recover`] puts the missing bytes into the segments, before any log is opened. It
+//! After a crash a recovery puts the missing bytes into the segments, before any log is opened. It
 //! replays events in order. So any other change of a log (truncation, compaction, a new log in an
 //! old place) first makes the journal forget that log's entries (`Journal::forget`).
 //!
@@ -39,7 +39,7 @@ use crate::env::{BLOCK_ALIGN, Env, Unsynced};
 use crate::histogram::Histogram;
 use crate::ids::Offset;
 use crate::meter::Meter;
-use crate::mutants::{Mutant, armed};
+use crate::mutants::{Mutant, is_active};
 use crate::progress::Mark;
 use crate::usage::Usage;
 use crate::wait::Turns;
@@ -59,8 +59,8 @@ use wal::Wal;
 
 pub(crate) use client::{Client, Goal, Registration};
 pub(crate) use frame::Kind;
-pub(crate) use recovery::{Outcome, WINDOW_BYTES_MAX, acknowledge_loss, recover_some};
-pub use recovery::{Replayed, recover};
+pub use recovery::Replayed;
+pub(crate) use recovery::{Outcome, WINDOW_BYTES_MAX, acknowledge_loss, recover};
 
 /// Directory of the journals, in the data directory. Each is named after its shard's number.
 pub const DIR: &str = "journal";
@@ -80,8 +80,6 @@ pub struct Limits {
     /// Longest time that batches wait for others to share their write, if no request waits for
     /// them. A device write costs as much processor time as the request that brought the batch.
     pub linger: Duration,
-    /// A mutant, to test the crash test; `None` everywhere else.
-    pub mutant: Option<Mutant>,
 }
 
 impl Default for Limits {
@@ -91,7 +89,6 @@ impl Default for Limits {
             batch_bytes_max: 512 << 10,
             waiting_bytes_max: 64 << 20,
             linger: Duration::from_millis(10),
-            mutant: None,
         }
     }
 }
@@ -148,7 +145,7 @@ impl<E: Env> Journal<E> {
         (limits, sizes): (Limits, Sizes),
     ) -> Journal<E> {
         assert!(limits.part_bytes.is_multiple_of(BLOCK_ALIGN as u64) && limits.part_bytes > 0);
-        let header = Rc::new(HeaderFile::new(env, data, index, limits.mutant));
+        let header = Rc::new(HeaderFile::new(env, data, index));
         let volume = VolumeFlushes::new(&header, &device.disk);
         Journal(Rc::new(Inner {
             disk: device.disk.clone(),
@@ -302,7 +299,7 @@ impl<E: Env> Journal<E> {
     /// Invalidates a log's entries that end at or below `below`. Durable when this returns. Their
     /// batches must already be durable in the segments.
     pub(crate) async fn forget(&self, name: &Rc<str>, below: Offset) -> io::Result<()> {
-        if armed(self.0.limits.mutant) != Some(Mutant::ForgetNothing) {
+        if !is_active(Mutant::ForgetNothing) {
             for wal in &self.0.wals {
                 wal.forget(name, below).await?;
             }

@@ -39,7 +39,6 @@ use crate::env::{Env, Queue};
 use crate::epochs::{Epochs, TooManyEpochs};
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::journal::{Journal, Registration};
-use crate::mutants::armed;
 use crate::producers::{ProducerError, Producers, SequenceCheck, Written};
 use crate::progress::Progress;
 use crate::readers::Readers;
@@ -150,15 +149,9 @@ pub struct Bounds {
     pub written_files_max: usize,
     /// Closed segments below 1 MiB from which on logs make few more. Each takes a block, an inode and 370 bytes of memory.
     pub small_segments_max: usize,
-    /// A mutant, to test the crash test; `None` everywhere else.
-    pub mutant: Option<Mutant>,
 }
 
-impl Bounds {
-    pub(crate) fn has(&self, mutant: Mutant) -> bool {
-        armed(self.mutant) == Some(mutant)
-    }
-}
+impl Bounds {}
 
 impl Default for Bounds {
     fn default() -> Bounds {
@@ -172,7 +165,6 @@ impl Default for Bounds {
             old_files_max: 512,
             written_files_max: usize::MAX,
             small_segments_max: 16_384,
-            mutant: None,
         }
     }
 }
@@ -728,7 +720,7 @@ impl<E: Env> State<E> {
         bounds: &Bounds,
     ) -> State<E> {
         let active = segments.back().expect("a log has an active segment").base;
-        let progress = Progress::new(end, active, armed(bounds.mutant).is_some());
+        let progress = Progress::new(end, active, crate::mutants::active::<Mutant>().is_some());
         State {
             config,
             status: Status::Open,

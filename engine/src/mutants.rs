@@ -13,14 +13,7 @@ thread_local! {
     static INJECTED: RefCell<Option<Box<dyn Any>>> = const { RefCell::new(None) };
 }
 
-/// The mutant that is in force. Without debug assertions that is none, so the compiler removes
-/// every mutant's branch from a release build.
-#[inline(always)]
-pub fn armed<M>(mutant: Option<M>) -> Option<M> {
-    if cfg!(debug_assertions) { mutant } else { None }
-}
-
-/// Runs a simulation with a mutant that no setting carries. It is in force on this thread until `run` ends.
+/// Runs a simulation with a mutant, which is in force on this thread until `run` ends.
 pub fn with<M: Any, T>(mutant: Option<M>, run: impl FnOnce() -> T) -> T {
     struct Restore(Option<Box<dyn Any>>);
     impl Drop for Restore {
@@ -32,11 +25,20 @@ pub fn with<M: Any, T>(mutant: Option<M>, run: impl FnOnce() -> T) -> T {
     run()
 }
 
-/// Whether [`with`] has put this mutant in force. Never without debug assertions.
+/// The mutant of this type that [`with`] has put in force. Without debug assertions that is none, so the compiler removes
+/// every mutant's branch from a release build.
 #[inline(always)]
-pub fn is_active<M: Any + PartialEq>(mutant: M) -> bool {
-    cfg!(debug_assertions)
-        && INJECTED.with_borrow(|it| it.as_ref().and_then(|it| it.downcast_ref()) == Some(&mutant))
+pub fn active<M: Any + Copy>() -> Option<M> {
+    if !cfg!(debug_assertions) {
+        return None;
+    }
+    INJECTED.with_borrow(|it| it.as_ref()?.downcast_ref().copied())
+}
+
+/// Whether this mutant is [`active`].
+#[inline(always)]
+pub fn is_active<M: Any + Copy + PartialEq>(mutant: M) -> bool {
+    active() == Some(mutant)
 }
 
 #[test]

@@ -197,8 +197,8 @@ impl<E: Env> Store<E> {
         let (index, count) = options.shard;
         let is_own = |name: &str| name.parse::<usize>().unwrap_or(0) % count == index;
         // The cache is still empty. A run of pieces is copied twice on its way to the segment.
-        let how = (options.journal.mutant, journal::WINDOW_BYTES_MAX.min(options.cache_bytes / 3));
-        let recovered = journal::recover_some(env, dir, how, is_own).await;
+        let window_bytes = journal::WINDOW_BYTES_MAX.min(options.cache_bytes / 3);
+        let recovered = journal::recover(env, dir, window_bytes, is_own).await;
         let Outcome { replayed, damaged, has_crashed } =
             recovered.map_err(self.failed("replaying the journal in"))?;
         self.0.damaged.replace(damaged);

@@ -89,8 +89,6 @@ pub struct BrokerConfig {
     pub heartbeat: Duration,
     /// How long the active controller may be silent.
     pub election_timeout: Duration,
-    /// A mutant of the quorum, for testing the simulation; `None` everywhere else.
-    pub quorum_mutant: Option<coordinator::quorum::Mutant>,
     /// Replication settings.
     pub replication: ReplicationConfig,
     /// The first of its log directories, where a new node puts its metadata.
@@ -186,7 +184,6 @@ impl Default for BrokerConfig {
             cluster: None,
             heartbeat: Duration::from_millis(300),
             election_timeout: Duration::from_millis(300),
-            quorum_mutant: None,
             replication: ReplicationConfig::default(),
             data_dir: PathBuf::from("./ringbolt-data"),
             more_dirs: Vec::new(),

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use engine::mutants::armed;
-
 use crate::mutant::Mutant;
 
 /// Settings of one broker that all its partitions and fetchers share.
@@ -28,8 +26,6 @@ pub struct ReplicationConfig {
     pub back_off_min: Duration,
     /// … up to this.
     pub back_off_max: Duration,
-    /// A mutant, for testing the simulation; `None` everywhere else.
-    pub mutant: Option<Mutant>,
 }
 
 impl Default for ReplicationConfig {
@@ -42,16 +38,11 @@ impl Default for ReplicationConfig {
             in_flight_max: 4,
             back_off_min: Duration::from_millis(20),
             back_off_max: Duration::from_secs(1),
-            mutant: None,
         }
     }
 }
 
 impl ReplicationConfig {
-    pub(crate) fn has(&self, mutant: Mutant) -> bool {
-        armed(self.mutant) == Some(mutant)
-    }
-
     /// The pause after so many failures in a row (at least one).
     pub(crate) fn back_off(&self, failures: u32) -> Duration {
         let doubled = self.back_off_min.saturating_mul(1 << failures.saturating_sub(1).min(16));

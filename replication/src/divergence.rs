@@ -8,7 +8,7 @@
 
 use engine::epochs::{EpochEnd, EpochStart, Epochs};
 use engine::ids::{LeaderEpoch, Offset};
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use crate::messages::{FetchFault, Position};
 use crate::mutant::Mutant;
@@ -39,12 +39,7 @@ impl View<'_> {
 ///
 /// A leader epoch gets an entry in the log only with its first record. Its start counts even before
 /// that (KAFKA-7415). Otherwise a follower with records of an epoch in between would seem to match.
-pub fn end_of(
-    view: &View<'_>,
-    leadership: EpochStart,
-    epoch: LeaderEpoch,
-    mutant: Option<Mutant>,
-) -> Option<EpochEnd> {
+pub fn end_of(view: &View<'_>, leadership: EpochStart, epoch: LeaderEpoch) -> Option<EpochEnd> {
     if epoch > leadership.epoch {
         return None;
     }
@@ -57,7 +52,7 @@ pub fn end_of(
         return Some(found);
     }
     // No later epoch has records, so the epoch ended where the current one began.
-    if armed(mutant) == Some(Mutant::ForgetEpochStart) {
+    if is_active(Mutant::ForgetEpochStart) {
         return Some(EpochEnd { epoch, end: view.end });
     }
     let epoch = view.epochs.latest().map_or(epoch, |latest| latest.epoch);
@@ -70,11 +65,10 @@ pub fn parting(
     view: &View<'_>,
     leadership: EpochStart,
     position: Position,
-    mutant: Option<Mutant>,
 ) -> Result<Option<EpochEnd>, FetchFault> {
     if let Some(last) = position.last_epoch {
-        let found = end_of(view, leadership, last, mutant).ok_or(FetchFault::UnknownEpoch)?;
-        let other = found.epoch < last && armed(mutant) != Some(Mutant::CompareOffsetsOnly);
+        let found = end_of(view, leadership, last).ok_or(FetchFault::UnknownEpoch)?;
+        let other = found.epoch < last && !is_active(Mutant::CompareOffsetsOnly);
         if other || found.end < position.offset {
             return Ok(Some(found));
         }

@@ -165,7 +165,7 @@ impl Follower {
 
     /// The offset that the follower may promise: its durable end.
     pub fn promise(&self, view: &View<'_>) -> Offset {
-        match self.config.has(Mutant::PromiseEarly) {
+        match is_active(Mutant::PromiseEarly) {
             true => view.end,
             false => view.durable_end,
         }
@@ -178,7 +178,7 @@ impl Follower {
         answer: &AnswerPart<B>,
         view: &View<'_>,
     ) -> Step {
-        let zombie = epoch != self.epoch && !self.config.has(Mutant::ObeyZombies);
+        let zombie = epoch != self.epoch && !is_active(Mutant::ObeyZombies);
         if zombie || self.truncating {
             return Step::Ignore;
         }
@@ -192,7 +192,7 @@ impl Follower {
                 Step::Idle
             }
             Outcome::Diverging(leader) => {
-                if self.config.has(Mutant::WatermarkBeforeTruncation) {
+                if is_active(Mutant::WatermarkBeforeTruncation) {
                     self.on_appended(answer.high_watermark, view.end);
                 }
                 let to = truncation(view, *leader);
@@ -232,7 +232,7 @@ impl Follower {
 
     fn cut(&mut self, to: Offset) {
         self.truncating = true;
-        if self.config.has(Mutant::WatermarkBeforeTruncation) {
+        if is_active(Mutant::WatermarkBeforeTruncation) {
             return;
         }
         if to < self.high_watermark {
@@ -277,7 +277,7 @@ impl Follower {
     /// The log now ends at `end`, and the leader's high watermark was this when it answered.
     pub fn on_appended(&mut self, leader_high_watermark: Offset, end: Offset) {
         self.failures = 0;
-        self.trusts_log &= !self.config.has(Mutant::TruncateByWatermark);
+        self.trusts_log &= !is_active(Mutant::TruncateByWatermark);
         self.high_watermark = self.high_watermark.max(leader_high_watermark.min(end));
     }
 

@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::epochs::{EpochEnd, EpochStart};
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
+use engine::mutants::is_active;
 use engine::time::Instant;
 
 use crate::config::ReplicationConfig;
@@ -294,7 +295,7 @@ impl Leader {
         let eligible = self.peers.keys().filter(|_| self.isr.len() < self.needed());
         let members = self.isr.iter().chain(eligible).copied().chain(proposed);
         let followers = members.filter_map(|id| self.peers.get(&id));
-        let followers = followers.filter(|_| !self.config.has(Mutant::DeletesAlone));
+        let followers = followers.filter(|_| !is_active(Mutant::DeletesAlone));
         followers.map(|peer| peer.log_start).fold(own, Offset::min)
     }
 
@@ -392,7 +393,7 @@ impl Leader {
 
     /// Where an epoch ended here (OffsetForLeaderEpoch).
     pub fn end_of(&self, epoch: LeaderEpoch, view: &View<'_>) -> Option<EpochEnd> {
-        divergence::end_of(view, self.own_start(), epoch, self.config.mutant)
+        divergence::end_of(view, self.own_start(), epoch)
     }
 
     /// A replica fetches: its promise counts from now on.
@@ -419,16 +420,16 @@ impl Leader {
         peer.broker_epoch = Some(fetch.broker_epoch);
         match part.position {
             Some(position) => {
-                if part.partition_epoch < peer.since && !config.has(Mutant::KeepOldPromise) {
+                if part.partition_epoch < peer.since && !is_active(Mutant::KeepOldPromise) {
                     return Err(FetchFault::UnknownEpoch);
                 }
                 if leadership.epoch.generation() > 0
                     && part.log_start > self.tiered_to
-                    && !config.has(Mutant::MirrorKeepsLateStart)
+                    && !is_active(Mutant::MirrorKeepsLateStart)
                 {
                     mirror::check_start(peer, view, position, part.log_start)?;
                 }
-                if let Some(parts) = compare(peer, view, leadership, position, config.mutant)? {
+                if let Some(parts) = compare(peer, view, leadership, position)? {
                     return Ok(LogMatch::Diverging(parts));
                 }
                 peer.promise = part.durable_end.min(position.offset);
@@ -473,7 +474,7 @@ impl Leader {
         // cannot apply to ISR members, since only this leader adds them.
         let missed = new.partition_epoch.0 > self.partition_epoch.0 + 1;
         let since = new.partition_epoch;
-        let keeps = self.config.has(Mutant::KeepOldPromise);
+        let keeps = is_active(Mutant::KeepOldPromise);
         self.peers.retain(|id, _| keeps || new.replicas.contains(id));
         for &id in new.replicas.iter().filter(|&&id| id != self.me) {
             let peer = self.peers.entry(id).or_insert_with(|| Peer::new(now, since));
@@ -509,11 +510,11 @@ impl Leader {
     }
 
     fn advance(&mut self) -> bool {
-        if self.isr.len() < self.needed() && !self.config.has(Mutant::AdvanceUnderMinIsr) {
+        if self.isr.len() < self.needed() && !is_active(Mutant::AdvanceUnderMinIsr) {
             return false;
         }
         let proposed = self.proposal.iter().flat_map(|proposal| proposal.members());
-        let proposed = proposed.filter(|_| !self.config.has(Mutant::IgnoreMaximalIsr));
+        let proposed = proposed.filter(|_| !is_active(Mutant::IgnoreMaximalIsr));
         let maximal = self.isr.iter().copied().chain(proposed);
         let committed = match self.isr.len() == 1 && self.proposal.is_none() {
             true => self.durable_end,
@@ -531,10 +532,9 @@ fn compare(
     view: &View<'_>,
     leadership: EpochStart,
     position: Position,
-    mutant: Option<Mutant>,
 ) -> Result<Option<EpochEnd>, FetchFault> {
     peer.forget_promise();
-    let parts = divergence::parting(view, leadership, position, mutant)?;
+    let parts = divergence::parting(view, leadership, position)?;
     peer.fits = parts.is_none();
     Ok(parts)
 }

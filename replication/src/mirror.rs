@@ -16,7 +16,7 @@
 use engine::batch::{BatchError, Checked, Codec, MAGIC, check_trusted};
 use engine::epochs::EpochEnd;
 use engine::ids::{LeaderEpoch, Offset};
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::time::Timestamp;
 
 use crate::divergence::View;
@@ -134,7 +134,6 @@ pub struct Copier {
     synced: Timestamp,
     /// An end of the source that is not committed here yet, and its time.
     target: Option<(Offset, Timestamp)>,
-    mutant: Option<Mutant>,
 }
 
 /// Whether the log has had no batch since it began.
@@ -144,7 +143,7 @@ fn is_new(view: &View<'_>) -> bool {
 
 impl Copier {
     /// The copier of the leader in `epoch`.
-    pub fn new(epoch: LeaderEpoch, mutant: Option<Mutant>) -> Copier {
+    pub fn new(epoch: LeaderEpoch) -> Copier {
         Copier {
             epoch,
             source_epoch: LeaderEpoch(-1),
@@ -153,12 +152,7 @@ impl Copier {
             is_first_copy: false,
             synced: Timestamp(0),
             target: None,
-            mutant,
         }
-    }
-
-    fn has(&self, mutant: Mutant) -> bool {
-        armed(self.mutant) == Some(mutant)
     }
 
     /// Takes the operator's rules, and the last [`Copier::synced`] that the metadata has.
@@ -185,7 +179,7 @@ impl Copier {
     }
 
     fn is_above(&self, epoch: LeaderEpoch) -> bool {
-        self.epoch.generation() > epoch.generation() || self.has(Mutant::MirrorEpochNotRaised)
+        self.epoch.generation() > epoch.generation() || is_active(Mutant::MirrorEpochNotRaised)
     }
 
     /// The next step. Only one may be in progress.
@@ -194,7 +188,7 @@ impl Copier {
             return Ask::Raise(self.source_epoch);
         }
         match (self.phase, view.epochs.latest()) {
-            (Phase::Unchecked, Some(last)) if !self.has(Mutant::MirrorUnchecked) => {
+            (Phase::Unchecked, Some(last)) if !is_active(Mutant::MirrorUnchecked) => {
                 Ask::EpochEnd(last.epoch)
             }
             (Phase::Unchecked | Phase::Following, _) => {
@@ -233,7 +227,7 @@ impl Copier {
             return Err(Failure::Truncated(view.end));
         }
         let may_skip = is_new(view) || self.is_first_copy || self.rules.accepts_gaps;
-        if !may_skip && !self.has(Mutant::MirrorJumpsGap) {
+        if !may_skip && !is_active(Mutant::MirrorJumpsGap) {
             return Err(Failure::Gap(view.end, Offset::new(start.value() - 1)));
         }
         self.phase = Phase::Beginning(start);
@@ -283,7 +277,7 @@ impl Copier {
 
     /// `delete.retention.ms`, if the source may have removed tombstones that the log lacks.
     fn overdue(&self, local: &Local<'_>) -> Option<u64> {
-        let is_ignored = self.rules.accepts_gaps || self.has(Mutant::MirrorIgnoresLag);
+        let is_ignored = self.rules.accepts_gaps || is_active(Mutant::MirrorIgnoresLag);
         local
             .tombstone_ms
             .filter(|limit| local.now.millis_since(self.synced) > *limit && !is_ignored)
@@ -313,7 +307,7 @@ impl Copier {
             }
             bytes = &bytes[batch.size()..];
             let is_thinned = batch.record_count() <= batch.last_offset_delta();
-            if is_thinned && self.has(Mutant::MirrorSkipsThinned) {
+            if is_thinned && is_active(Mutant::MirrorSkipsThinned) {
                 continue;
             }
             plan.has_holes |= is_thinned || batch.base_offset() > expected;
@@ -325,7 +319,7 @@ impl Copier {
 
     /// The offset to which the log start has to move after this answer, if any.
     pub fn trim(&self, fetched: &Fetched<'_>, local: &Local<'_>) -> Option<Offset> {
-        let waits = fetched.bytes.is_empty() && self.has(Mutant::MirrorTrimWaitsForRecords);
+        let waits = fetched.bytes.is_empty() && is_active(Mutant::MirrorTrimWaitsForRecords);
         let follows = self.phase == Phase::Following && !self.rules.keeps_deleted && !waits;
         Some(fetched.start.min(local.high_watermark)).filter(|to| follows && *to > local.view.start)
     }

@@ -19,6 +19,7 @@ use engine::log::{
     AppendError, Appended, Chunk, Cleaner, CompactError, Compacted, Limit, Log, Span,
 };
 use engine::log::{Observer, ReadError, Timed};
+use engine::mutants::is_active;
 use engine::time::{Instant, Timestamp};
 use engine::wait::Watch;
 
@@ -234,7 +235,7 @@ impl<E: Env> Partition<E> {
         }
         // A replica that takes no batch does not validate its sequence either.
         let greeted = self.greet(producer);
-        if self.0.has(Mutant::RefusalsForgotten) { greeted.and(admitted) } else { admitted }
+        if is_active(Mutant::RefusalsForgotten) { greeted.and(admitted) } else { admitted }
     }
 
     /// Remembers the first sequence of a producer that the log does not know.
@@ -440,7 +441,7 @@ impl<E: Env> Partition<E> {
         isolation: Isolation,
     ) -> Result<Chunk, ReadError> {
         let mut limit = self.limit(bytes_max, at_least_one, isolation);
-        if self.0.has(Mutant::WatermarkTwice) && limit.bound == self.high_watermark() {
+        if is_active(Mutant::WatermarkTwice) && limit.bound == self.high_watermark() {
             self.0.env.turn().await;
             limit.bound = self.high_watermark();
         }

@@ -6,6 +6,7 @@
 //! they come in, the role is that of the newest one seen.
 
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
+use engine::mutants::is_active;
 use engine::time::Instant;
 
 use crate::config::ReplicationConfig;
@@ -204,7 +205,7 @@ impl Replica {
 
     /// Exclusive end of what consumers may read.
     pub fn read_bound(&self, view: &View<'_>) -> Offset {
-        match self.config.has(Mutant::ReadToEnd) {
+        match is_active(Mutant::ReadToEnd) {
             true => view.end,
             false => self.high_watermark(),
         }
@@ -230,7 +231,7 @@ impl Replica {
                 }
             }
             (Role::Follower(follower), _) => follower.on_answer(epoch, answer, view),
-            (Role::Leader(_), Outcome::Diverging(end)) if self.config.has(Mutant::ObeyZombies) => {
+            (Role::Leader(_), Outcome::Diverging(end)) if is_active(Mutant::ObeyZombies) => {
                 Step::Truncate(divergence::truncation(view, *end))
             }
             _ => Step::Ignore,
@@ -295,8 +296,8 @@ impl Replica {
             }
             Some(leader) if is_replica => {
                 let mut follower = Follower::new(leader, &new, self.high_watermark, self.config);
-                let skips = was_following && self.config.has(Mutant::SkipMissedEpoch);
-                let cuts = self.config.has(Mutant::TruncateByWatermark);
+                let skips = was_following && is_active(Mutant::SkipMissedEpoch);
+                let cuts = is_active(Mutant::TruncateByWatermark);
                 follower.trust_log(skips || cuts);
                 self.role = Role::Follower(follower);
                 Change::Follows { cut: cuts.then_some(self.high_watermark) }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use engine::ids::{BrokerEpoch, BrokerId, Offset};
-use engine::mutants::armed;
+use engine::mutants::active;
 
 use super::changes::{Changes, Returning};
 use super::sweeps::{Cursor, Task};
@@ -115,7 +115,7 @@ pub(super) fn register(
 fn loss(seen: Observed<'_, Controller>, known: &Broker, registration: &Registration) -> Loss {
     let Registration { directory, lost, .. } = registration;
     let same = known.directory == *directory && *directory != DirectoryId::UNKNOWN;
-    match armed(seen.config.mutant) {
+    match active() {
         Some(Mutant::LossForgotten) => Loss::Nothing,
         _ if is_other(known.directory, *directory) => Loss::Everything,
         Some(Mutant::OldCopyBelieved) => *lost,

@@ -5,7 +5,7 @@
 //! that can lose them ([`Loss`]).
 
 use engine::ids::BrokerId;
-use engine::mutants::{armed, is_active};
+use engine::mutants::{active, is_active};
 
 use super::{HealingMutant, Loss, Mutant, Rules};
 use crate::cluster::features::{REPORTS_LOGS, STARTED_UNCLEAN};
@@ -124,7 +124,6 @@ pub(super) struct Target {
     pub election: Election,
     /// A replica that may lack records is not elected before its log has been compared: see [`super::comparison`].
     pub awaits_logs: bool,
-    pub mutant: Option<Mutant>,
 }
 
 /// An election's outcome.
@@ -136,7 +135,7 @@ struct Elected {
 
 impl Target {
     /// A target that changes nothing.
-    pub fn of(partition: &Partition, election: Election, mutant: Option<Mutant>) -> Target {
+    pub fn of(partition: &Partition, election: Election) -> Target {
         Target {
             replicas: partition.replicas.to_vec(),
             isr: partition.isr.to_vec(),
@@ -149,7 +148,6 @@ impl Target {
             forgotten: false,
             election,
             awaits_logs: true,
-            mutant,
         }
     }
 
@@ -167,10 +165,9 @@ impl Target {
         let isr = self.standing(&holders);
         let minimum = min_isr(rules.min_insync_replicas, self.replicas.len());
         // Without a leader nothing is committed, so a lower minimum leaves no replica behind.
-        let was_offline =
-            before.leader.is_none() && armed(self.mutant) != Some(Mutant::EligibleDroppedOffline);
+        let was_offline = before.leader.is_none() && !is_active(Mutant::EligibleDroppedOffline);
         let eligible = |isr: &[BrokerId], is_offline: bool| -> Vec<BrokerId> {
-            let kept = match armed(self.mutant) {
+            let kept = match active() {
                 Some(Mutant::EligibleDropped) => false,
                 Some(Mutant::EligibleOutlivesMinimum) if *isr == *before.isr => true,
                 _ => isr.len() < minimum || is_offline,
@@ -180,7 +177,7 @@ impl Target {
         let elected = self.elect(before, isr, |isr| eligible(isr, was_offline), candidates);
         let stays_offline = was_offline && elected.leader.is_none();
         let mut elr = if elected.clean { eligible(&elected.isr, stays_offline) } else { vec![] };
-        if elected.leader.is_some() && armed(self.mutant) != Some(Mutant::ElectionEndsNothing) {
+        if elected.leader.is_some() && !is_active(Mutant::ElectionEndsNothing) {
             // The new leader may be all that a reassignment waits for.
             self.isr.clone_from(&elected.isr);
             self.end_reassignment(|one| Some(one) == elected.leader);
@@ -249,11 +246,8 @@ impl Target {
         let stays = |one: &&BrokerId| !self.removing.contains(*one);
         let replicas: Vec<BrokerId> = self.replicas.iter().filter(stays).copied().collect();
         let isr: Vec<BrokerId> = self.isr.iter().filter(stays).copied().collect();
-        let awaited = if armed(self.mutant) == Some(Mutant::ReassignmentEndsEarly) {
-            &self.adding
-        } else {
-            &replicas
-        };
+        let awaited =
+            if is_active(Mutant::ReassignmentEndsEarly) { &self.adding } else { &replicas };
         if isr.iter().copied().any(can_lead) && awaited.iter().all(|one| isr.contains(one)) {
             (self.replicas, self.isr) = (replicas, isr);
             self.adding.clear();
@@ -270,7 +264,7 @@ impl Target {
         let held: Vec<BrokerId> = self.replicas.iter().copied().filter(held).collect();
         let others = |one: &BrokerId| Some(*one) != self.leaves;
         let forgotten = self.forgotten && held.iter().any(others);
-        let last = before.isr.len() == 1 && armed(self.mutant) == Some(Mutant::LastOneLeaves);
+        let last = before.isr.len() == 1 && is_active(Mutant::LastOneLeaves);
         if forgotten || last {
             return held.into_iter().filter(others).collect();
         }
@@ -335,8 +329,7 @@ impl Target {
             return Elected { leader: stays, isr, clean: true };
         }
         let last = before.last_leader.filter(|one| {
-            let alive =
-                armed(self.mutant) == Some(Mutant::FencedLastLeader) || candidates.can_lead(*one);
+            let alive = is_active(Mutant::FencedLastLeader) || candidates.can_lead(*one);
             isr.is_empty() && elr.is_empty() && self.replicas.contains(one) && alive
         });
         let alive = || self.replicas.iter().copied().filter(|one| candidates.can_lead(*one));
@@ -379,7 +372,7 @@ impl Target {
         let removed = before.replicas.iter().any(|one| !after.replicas.contains(one));
         let lossy = before.isr.iter().any(|one| self.has_lost(*one));
         let led = after.leader != before.leader || self.spent;
-        match armed(self.mutant) {
+        match active() {
             Some(Mutant::EpochKept) => {
                 led && after
                     .leader

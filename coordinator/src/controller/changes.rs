@@ -115,13 +115,12 @@ impl<'a> Changes<'a> {
     /// that is only stopping keeps the partitions that no other broker can lead.
     #[must_use]
     pub fn leave(&mut self, from: &Cursor, broker: BrokerId, stops: bool) -> Option<Cursor> {
-        let mutant = self.seen.config.mutant;
         let except = Some(broker);
         let candidates =
             Candidates { except, except_keeps: stops, ..Candidates::of(self.seen.hard) };
         let concerns = |it: &Partition| it.isr.contains(&broker) || it.leader == except;
         self.sweep(from, &candidates, concerns, |_, _, before, rules| {
-            Some(Target { leaves: except, ..Target::of(before, Election::by(rules), mutant) })
+            Some(Target { leaves: except, ..Target::of(before, Election::by(rules)) })
         })
     }
 
@@ -150,7 +149,7 @@ impl<'a> Changes<'a> {
                 _ if is_doubted => Remedy::OwnLog,
                 _ => Remedy::after_loss(seen.hard, broker, before, rules),
             };
-            let mut target = Target::of(before, Election::by(rules), seen.config.mutant);
+            let mut target = Target::of(before, Election::by(rules));
             // No replica stays eligible here, so the last in sync should be one that is known to run.
             let is_back_or_unheard = |one: &BrokerId| *one == broker || unheard.contains(one);
             if lost == Loss::Nothing
@@ -174,7 +173,6 @@ impl<'a> Changes<'a> {
         broker: Option<BrokerId>,
         unfenced: bool,
     ) -> Option<Cursor> {
-        let mutant = self.seen.config.mutant;
         let hard = self.seen.hard;
         let candidates = Candidates { also: broker.filter(|_| unfenced), ..Candidates::of(hard) };
         let stops = |leader| hard.broker(leader).is_none_or(|leader| !leader.is_active());
@@ -182,7 +180,7 @@ impl<'a> Changes<'a> {
             broker.is_none_or(|one| it.replicas.contains(&one)) && it.leader.is_none_or(stops)
         };
         self.sweep(from, &candidates, concerns, |_, _, before, rules| {
-            Some(Target::of(before, Election::by(rules), mutant))
+            Some(Target::of(before, Election::by(rules)))
         })
     }
 
@@ -190,18 +188,13 @@ impl<'a> Changes<'a> {
     /// has.
     #[must_use]
     pub fn forget(&mut self, from: &Cursor, broker: BrokerId) -> Option<Cursor> {
-        let mutant = self.seen.config.mutant;
         let leaves = Some(broker);
         let candidates = Candidates { except: leaves, ..Candidates::of(self.seen.hard) };
         let concerns = |it: &Partition| {
             it.isr.contains(&broker) || it.elr.contains(&broker) || it.leader == leaves
         };
         self.sweep(from, &candidates, concerns, |_, _, before, rules| {
-            Some(Target {
-                leaves,
-                forgotten: true,
-                ..Target::of(before, Election::by(rules), mutant)
-            })
+            Some(Target { leaves, forgotten: true, ..Target::of(before, Election::by(rules)) })
         })
     }
 
@@ -209,7 +202,7 @@ impl<'a> Changes<'a> {
     pub fn rule(&mut self, topic: &Topic, rules: &Rules) {
         let candidates = Candidates::of(self.seen.hard);
         for (partition, before) in topic.partitions() {
-            let target = Target::of(before, Election::by(rules), self.seen.config.mutant);
+            let target = Target::of(before, Election::by(rules));
             if let Some(after) = target.settle(before, rules, &candidates) {
                 self.put(TopicPartition { topic: topic.id, partition }, after);
             }

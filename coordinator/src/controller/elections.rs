@@ -76,7 +76,7 @@ fn elect_one(
     };
     // An operator who asks for an unclean election waits for no replica that is down.
     let awaits_logs = kind == ElectionKind::Preferred;
-    let target = Target { awaits_logs, ..Target::of(before, election, seen.config.mutant) };
+    let target = Target { awaits_logs, ..Target::of(before, election) };
     let rules = Rules::of(topic, seen.hard, seen.config);
     match target.settle(before, &rules, &Candidates::of(seen.hard)) {
         Some(after) if after.leader != before.leader => {

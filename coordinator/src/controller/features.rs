@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::mutants::armed;
+use engine::mutants::active;
 
 use super::{Controller, FeatureUpdate, Mutant, Refusal, Registration, UpgradeKind, Why};
 use crate::cluster::Cluster;
@@ -42,7 +42,7 @@ pub(super) fn require(
     what: &str,
     level: i16,
 ) -> Result<(), Refusal> {
-    match armed(seen.config.mutant) {
+    match active() {
         Some(Mutant::FormatsUngated) => Ok(()),
         _ => require_of(seen.hard, what, level),
     }

@@ -2,7 +2,7 @@
 //! checks in the same order.
 
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::change::{Candidates, Election, Remedy, Target};
 use super::changes::Changes;
@@ -58,7 +58,7 @@ fn alter_one(
     let rules = Rules::of(topic, seen.hard, seen.config);
     let target = Target {
         isr: wanted.isr.iter().map(|(member, _)| *member).collect(),
-        ..Target::of(before, Election::by(&rules), seen.config.mutant)
+        ..Target::of(before, Election::by(&rules))
     };
     let settled = target.settle(before, &rules, &Candidates::of(seen.hard));
     // An unchanged ISR gets a new version too. A leader uses this to make sure that an older
@@ -93,8 +93,7 @@ pub(super) fn renew_leaderships(
             continue;
         }
         let rules = Rules::of(topic, seen.hard, seen.config);
-        let target =
-            Target { spent: true, ..Target::of(before, Election::by(&rules), seen.config.mutant) };
+        let target = Target { spent: true, ..Target::of(before, Election::by(&rules)) };
         if let Some(after) = target.settle(before, &rules, &others) {
             changes.put(id, after);
         }
@@ -133,7 +132,7 @@ pub(super) fn lose(
             false => Remedy::Usual,
         };
         let settle = |spent| {
-            let target = Target::of(before, election, seen.config.mutant);
+            let target = Target::of(before, election);
             Target { leaves: Some(broker), lost: Loss::Everything, remedy, spent, ..target }
                 .settle(before, &rules, &others)
         };
@@ -144,7 +143,7 @@ pub(super) fn lose(
         // Crashed replicas compare their logs only while the partition has no leader.
         let frees_comparison = before.leader == Some(broker)
             && before.replicas.iter().any(|one| whole(one) && others.can_lead(*one));
-        if led || armed(seen.config.mutant) == Some(Mutant::LastCopyGivenUp) {
+        if led || is_active(Mutant::LastCopyGivenUp) {
             changes.put(id, after);
             replaced.push(id);
         } else if let Some(after) = settle(false).filter(|_| are_gone || frees_comparison) {
@@ -181,7 +180,7 @@ fn check(
         let leader = before.leader.map_or("none".into(), |leader| leader.to_string());
         return refuse(Why::RequestInvalid, format!("The current leader is {leader}."));
     }
-    if epoch < before.epoch && armed(seen.config.mutant) != Some(Mutant::StalePartitionEpoch) {
+    if epoch < before.epoch && !is_active(Mutant::StalePartitionEpoch) {
         let message =
             format!("The current partition epoch is {}, not {}.", before.epoch.0, epoch.0);
         return refuse(Why::InvalidUpdateVersion, message);
@@ -211,15 +210,14 @@ fn ineligible(
     member: BrokerId,
     epoch: BrokerEpoch,
 ) -> Option<String> {
-    let mutant = seen.config.mutant;
     let Some(known) = seen.hard.broker(member) else {
         return Some("not registered".into());
     };
     if known.stopping.is_some() {
         Some("shutting down".into())
-    } else if known.fenced && armed(mutant) != Some(Mutant::FencedJoins) {
+    } else if known.fenced && !is_active(Mutant::FencedJoins) {
         Some("fenced".into())
-    } else if known.epoch != epoch && armed(mutant) != Some(Mutant::StaleBrokerEpoch) {
+    } else if known.epoch != epoch && !is_active(Mutant::StaleBrokerEpoch) {
         let expected = known.epoch;
         Some(format!("broker epoch mismatch: requested={epoch} VS expected={expected}"))
     } else {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::ids::{BrokerEpoch, BrokerId, Offset};
-use engine::mutants::{armed, is_active};
+use engine::mutants::{active, is_active};
 use engine::time::{Instant, Timestamp};
 
 use super::change::{Candidates, Election, Target};
@@ -70,7 +70,7 @@ impl Soft {
             return;
         }
         self.left = Some(seen.at.now);
-        if armed(seen.config.mutant) != Some(Mutant::SessionsNotRenewed) {
+        if !is_active(Mutant::SessionsNotRenewed) {
             for broker in seen.hard.brokers().filter(|broker| !broker.fenced) {
                 self.heard(seen, broker.id, broker.epoch, None, None);
             }
@@ -201,7 +201,7 @@ impl Soft {
         let clocks = clocks.map(|clock| clock.now(seen.at.now)).chain(own);
         let is_recent = self.left.is_some_and(|left| seen.at.now.since(left) < AWAY_MAX);
         let registered = seen.hard.brokers().count() + usize::from(own.is_some());
-        match armed(seen.config.mutant) {
+        match active() {
             Some(Mutant::FurthestClockCounts) => clocks.max(),
             _ => agreed(clocks.collect(), if is_recent { registered } else { 0 }),
         }
@@ -235,8 +235,7 @@ pub(super) fn heartbeat(
         if want_shutdown {
             return Ok(go);
         }
-        let applied =
-            reached > broker.registered || armed(seen.config.mutant) == Some(Mutant::UnfencedEarly);
+        let applied = reached > broker.registered || is_active(Mutant::UnfencedEarly);
         let applied = applied && !soft.sweeps.has(|task| task.replaces(id));
         if applied {
             unfence(seen, soft, broker, records);
@@ -421,7 +420,7 @@ pub(super) fn rebalance(
     let rest = changes.sweep(from, &Candidates::of(seen.hard), concerns, |_, id, before, _| {
         let is_healthy =
             |one: &BrokerId| soft.reports.state_of(seen.hard, *one, id) == DirState::Healthy;
-        let target = || Target::of(before, Election::Preferred, seen.config.mutant);
+        let target = || Target::of(before, Election::Preferred);
         before.replicas.first().is_some_and(is_healthy).then(target)
     });
     changes.record(records);

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use engine::env::sim::random::mix;
 use engine::ids::BrokerId;
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::{Mutant, Refusal, Rules, Why};
 use crate::cluster::{Cluster, Partition, Replicas, Topic};
@@ -107,8 +107,8 @@ pub(super) fn begin(cluster: &Cluster, replicas: Replicas) -> Option<Partition> 
 
 /// Makes the absent replicas of new partitions eligible where the ISR is below its minimum. Nothing is
 /// committed then, so they lack nothing, and can take over if the first leader loses its disk.
-pub(super) fn add_eligible(placed: &mut [Partition], rules: &Rules, mutant: Option<Mutant>) {
-    if armed(mutant) == Some(Mutant::AbsentIneligible) {
+pub(super) fn add_eligible(placed: &mut [Partition], rules: &Rules) {
+    if is_active(Mutant::AbsentIneligible) {
         return;
     }
     for new in placed.iter_mut().filter(|it| it.isr.len() < it.min_isr(rules.min_insync_replicas)) {

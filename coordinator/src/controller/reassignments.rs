@@ -4,7 +4,7 @@
 //! sync, [`Target::settle`] removes the others.
 
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
@@ -62,7 +62,7 @@ fn alter_one(
         return Err(Refusal::new(Why::LimitReached, message));
     }
     let rules = Rules::of(topic, seen.hard, seen.config);
-    let target = Target::of(before, Election::by(&rules), seen.config.mutant);
+    let target = Target::of(before, Election::by(&rules));
     let target = match &wanted.replicas {
         Some(replicas) => {
             check_assignment(seen.hard, replicas, None)?;
@@ -84,7 +84,7 @@ fn alter_one(
         let mut registered = before.replicas.iter().filter(|one| seen.hard.broker(**one).is_some());
         let deleted = registered.find(|one| !after.replicas.contains(one));
         if let (Some(deleted), None) = (deleted, after.leader)
-            && armed(seen.config.mutant) != Some(Mutant::CopyDeletedOffline)
+            && !is_active(Mutant::CopyDeletedOffline)
         {
             let message = format!(
                 "This would delete the copy of {name}:{partition} on broker {deleted} while the \

@@ -134,7 +134,7 @@ impl Reports {
         broker: BrokerId,
         changes: &mut Changes<'_>,
     ) -> Option<Cursor> {
-        let (cluster, mutant) = (seen.hard, seen.config.mutant);
+        let cluster = seen.hard;
         let own = self.of(cluster, broker)?;
         let successor = |id: TopicPartition, before: &Partition| {
             let able = before.isr.iter().filter(|other| **other != broker).filter_map(|&other| {
@@ -156,7 +156,7 @@ impl Reports {
             }
             let successor = successor(id, before)?;
             let election = if leads { Election::Chosen(successor) } else { Election::Usual };
-            Some(Target { leaves, ..Target::of(before, election, mutant) })
+            Some(Target { leaves, ..Target::of(before, election) })
         });
         if changes.count() > 0 {
             tracing::warn!(%broker, partitions = changes.count(),
@@ -187,7 +187,7 @@ impl Reports {
             let Some(election) = comparison.automatic(min_isr, rules.unclean_election) else {
                 continue;
             };
-            let target = Target::of(before, election, seen.config.mutant);
+            let target = Target::of(before, election);
             if let Some(after) = target.settle(before, &rules, &Candidates::of(cluster)) {
                 changes.put(id, after);
             }

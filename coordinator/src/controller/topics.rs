@@ -169,7 +169,7 @@ fn create_one(
     }
     let topic = Topic { id, name: new.name.into(), partitions: Default::default(), overrides };
     let rules = Rules::of(&topic, seen.hard, seen.config);
-    placement::add_eligible(&mut placed, &rules, seen.config.mutant);
+    placement::add_eligible(&mut placed, &rules);
     Ok(Arc::new(Topic { partitions: placed.into(), ..topic }))
 }
 
@@ -407,7 +407,7 @@ fn widen_one(taking: &mut Taking<'_>, wanted: &MorePartitions) -> Result<Record,
     };
     taking.take(0, &placed);
     let config = taking.seen.config;
-    placement::add_eligible(&mut placed, &Rules::of(topic, cluster, config), config.mutant);
+    placement::add_eligible(&mut placed, &Rules::of(topic, cluster, config));
     Ok(Record::PartitionsAdded { topic: topic.id, first: index_of(present), partitions: placed })
 }
 

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::time::Timestamp;
 
 use super::mutant::Mutant;
@@ -325,7 +325,7 @@ impl Live {
             return told.ok_or(GroupFault::UnknownMemberId);
         }
         self.check_member(&request.member, request.instance.as_deref())?;
-        let blind = armed(context.config.mutant) == Some(Mutant::StaleGenerationCommits);
+        let blind = is_active(Mutant::StaleGenerationCommits);
         if request.generation != self.generation && !blind {
             return Err(GroupFault::IllegalGeneration);
         }

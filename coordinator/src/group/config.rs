@@ -36,10 +36,6 @@ pub struct GroupConfig {
     pub streams: StreamsConfig,
     /// The settings of groups of the consumer protocol.
     pub consumer: ConsumerConfig,
-    /// A mutant, for tests that prove that they detect it. `None` everywhere else.
-    pub mutant: Option<Mutant>,
-    /// The same for the runtime that drives the machine.
-    pub runtime_mutant: Option<runtime::Mutant>,
 }
 
 impl Default for GroupConfig {
@@ -56,8 +52,6 @@ impl Default for GroupConfig {
             offsets_retention_check: Duration::from_secs(600),
             records_bytes_max: RECORDS_BYTES_MAX,
             consumer: ConsumerConfig::default(),
-            mutant: None,
-            runtime_mutant: None,
         }
     }
 }

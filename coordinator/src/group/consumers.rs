@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::mutants::armed;
+use engine::mutants::{active, is_active};
 
 use super::classic::{CONSUMER, Live, Phase};
 use super::consumer::heartbeat::{Heartbeat, HeartbeatReply, heartbeat};
@@ -143,7 +143,7 @@ impl Soft {
         let mut context = context(seen, name.clone(), &mut self.timers, out);
         // A coordinator that takes over before the members reassign must know that they have not.
         let mut value = ClassicValue { leader: None, ..live.to_value() };
-        if armed(seen.config.consumer.mutant) == Some(Mutant::DowngradeTakenForAssigned) {
+        if is_active(Mutant::DowngradeTakenForAssigned) {
             value = live.to_value();
         }
         context.remember(value);
@@ -161,7 +161,7 @@ pub(super) fn take_up(
 ) {
     let mut life = consumer::Soft::default();
     // The group's own times are unknown until a request brings them.
-    let times = match armed(seen.config.consumer.mutant) {
+    let times = match active() {
         Some(Mutant::OwnTimesForgotten) => seen.config.consumer.times.usual,
         _ => seen.config.consumer.times.unknown(),
     };
@@ -287,7 +287,7 @@ fn upgrade(
             Fault::GroupIdNotFound
         })?;
     let (mut life, mut effects) = (consumer::Soft::default(), Effects::default());
-    let careful = armed(seen.config.consumer.mutant) != Some(Mutant::WaitersForgotten);
+    let careful = !is_active(Mutant::WaitersForgotten);
     if careful {
         life.take_up(&group, &seen.config.consumer, &inputs.times, seen.at.now);
     }

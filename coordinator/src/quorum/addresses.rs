@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use engine::ids::BrokerId;
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::types::{Directory, Membership};
 use super::{Mutant, Options};
@@ -23,7 +23,6 @@ pub(super) struct Addresses {
     reached: BTreeMap<BrokerId, String>,
     /// Whether the others may name the address of another listener than this node uses.
     pub is_pinned: bool,
-    mutant: Option<Mutant>,
 }
 
 impl Addresses {
@@ -35,7 +34,6 @@ impl Addresses {
             announced: BTreeMap::new(),
             reached: BTreeMap::new(),
             is_pinned: false,
-            mutant: options.mutant,
         }
     }
 
@@ -63,7 +61,7 @@ impl Addresses {
         self.named.contains_key(&self.me)
             && differences.peek().is_some()
             && differences.all(|differs| differs)
-            && armed(self.mutant) != Some(Mutant::DialInheritedAddresses)
+            && !is_active(Mutant::DialInheritedAddresses)
     }
 
     /// The addresses at which to look for a node, the likeliest first.

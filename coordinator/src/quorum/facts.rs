@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use engine::env::{Env, File, Open};
 use engine::ids::BrokerId;
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use openraft::async_runtime::Mutex;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -109,7 +109,6 @@ struct Inner<E: Env> {
     now: RefCell<FactsV2>,
     /// One write at a time.
     writing: Lock<()>,
-    mutant: Option<Mutant>,
 }
 
 /// Why the facts of a directory cannot be used.
@@ -163,7 +162,6 @@ impl<E: Env> Facts<E> {
         env: &E,
         dir: &Path,
         owner: Owner<'_>,
-        mutant: Option<Mutant>,
     ) -> Result<(Facts<E>, bool), FactsError> {
         let io = |error| FactsError::Io { path: dir.to_owned(), error };
         let found = newest(env, dir).await.map_err(io)?;
@@ -185,7 +183,7 @@ impl<E: Env> Facts<E> {
                 return Err(FactsError::OtherCluster { path, found, expected });
             }
             let name = owner.cluster.filter(|_| now.cluster.is_none());
-            let facts = Facts::on(env, dir, now, mutant).await.map_err(io)?;
+            let facts = Facts::on(env, dir, now).await.map_err(io)?;
             if let Some(name) = name {
                 facts.update(|facts| facts.cluster = Some(name.to_owned())).await.map_err(io)?;
             }
@@ -215,26 +213,21 @@ impl<E: Env> Facts<E> {
             run: 0,
             words: Vec::new(),
         };
-        let facts = Facts::on(env, dir, now, mutant).await.map_err(io)?;
+        let facts = Facts::on(env, dir, now).await.map_err(io)?;
         facts.update(|_| ()).await.map_err(io)?;
         Ok((facts, true))
     }
 
     /// Opens both files, creating missing ones.
-    async fn on(env: &E, dir: &Path, now: FactsV2, mutant: Option<Mutant>) -> io::Result<Facts<E>> {
+    async fn on(env: &E, dir: &Path, now: FactsV2) -> io::Result<Facts<E>> {
         let files = [slot(env, &dir.join(SLOTS[0])).await?, slot(env, &dir.join(SLOTS[1])).await?];
         // Also when they were there: their names may not have been durable.
         env.sync_dir(dir).await?;
-        let facts =
-            Facts(Rc::new(Inner { files, now: now.into(), writing: Lock::new(()), mutant }));
-        if facts.has(Mutant::VoteForgotten) {
+        let facts = Facts(Rc::new(Inner { files, now: now.into(), writing: Lock::new(()) }));
+        if is_active(Mutant::VoteForgotten) {
             facts.0.now.borrow_mut().vote = None;
         }
         Ok(facts)
-    }
-
-    fn has(&self, mutant: Mutant) -> bool {
-        armed(self.0.mutant) == Some(mutant)
     }
 
     /// Changes facts; they are durable when this returns. An error is final: what the device holds
@@ -272,7 +265,7 @@ impl<E: Env> Facts<E> {
     /// Saves this node's vote. The vote may be sent once this returns.
     pub async fn save_vote(&self, vote: &Vote) -> io::Result<()> {
         let vote = VoteV1::from(vote);
-        self.write(|facts| facts.vote = Some(vote), !self.has(Mutant::VoteUnsynced)).await
+        self.write(|facts| facts.vote = Some(vote), !is_active(Mutant::VoteUnsynced)).await
     }
 
     /// The last entry known to be committed when facts were last saved. More may be committed by

@@ -14,7 +14,7 @@ use std::task::Poll;
 
 use engine::env::Env;
 use engine::ids::BrokerId;
-use engine::mutants::armed;
+use engine::mutants::active;
 use futures_lite::{Stream, StreamExt, future, stream};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
@@ -164,7 +164,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
     fn first_voters(&self, met: &[Met]) -> Option<BTreeMap<BrokerId, Voter>> {
         let inner = &self.0;
         let (me, named) = (inner.options.me, &inner.options.voters);
-        let is_first = match armed(inner.options.mutant) {
+        let is_first = match active() {
             Some(Mutant::FoundUnasked) => met.iter().all(|met| met.id > me),
             _ => inner.peers.is_first(),
         };
@@ -186,7 +186,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             })
             .collect();
         let there = voters.values().filter(|voter| voter.directory.is_some()).count();
-        let enough = match armed(inner.options.mutant) {
+        let enough = match active() {
             Some(Mutant::FoundUnasked) => voters.len() / 2 + 1,
             _ => voters.len(),
         };

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use engine::env::{Env, Queue};
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::wait::Watch;
 use openraft::async_runtime::OneshotSender;
 use openraft::storage::IOFlushed;
@@ -68,7 +68,6 @@ struct Inner<E: Env> {
     room: Cell<Room>,
     /// Memberships that were appended, by index; they count before they are committed.
     memberships: RefCell<Vec<(u64, Membership)>>,
-    mutant: Option<Mutant>,
 }
 
 /// Entries in memory.
@@ -131,9 +130,8 @@ impl<E: Env> Entries<E> {
         dir: &Path,
         facts: &Facts<E>,
         world: &World,
-        mutant: Option<Mutant>,
     ) -> Result<Entries<E>, LogError> {
-        let (writer, entries) = Writer::open(env, dir, facts, mutant).await?;
+        let (writer, entries) = Writer::open(env, dir, facts).await?;
         let first = writer.first();
         let record_bytes = entries.iter().map(record_bytes).sum();
         let memberships = entries.iter().filter_map(membership).collect();
@@ -145,7 +143,6 @@ impl<E: Env> Entries<E> {
             record_bytes: Cell::new(record_bytes),
             room: Cell::new(writer.room()),
             memberships: RefCell::new(memberships),
-            mutant,
         }));
         // Telling openraft that something is on the device runs its code.
         let task = world.within(log.clone().write(writer));
@@ -197,7 +194,7 @@ impl<E: Env> Entries<E> {
     /// Appends entries that follow the last one; `done` hears of it when they are durable.
     pub fn append(&self, entries: Vec<Entry>, done: IOFlushed<Types>) {
         let mut done = Some(done);
-        if self.has(Mutant::AcknowledgeEarly) {
+        if is_active(Mutant::AcknowledgeEarly) {
             done.take().into_iter().for_each(|done| done.io_completed(Ok(())));
         }
         let mut kept = self.0.kept.borrow_mut();
@@ -255,10 +252,6 @@ impl<E: Env> Entries<E> {
     /// Stops the writer after its queued commands.
     pub fn close(&self) {
         self.0.work.close();
-    }
-
-    fn has(&self, mutant: Mutant) -> bool {
-        armed(self.0.mutant) == Some(mutant)
     }
 
     fn command(&self, command: Command) {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use engine::env::Env;
 use engine::ids::Offset;
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::wait::Watch;
 use futures_lite::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -41,7 +41,6 @@ pub(super) struct Applier<E: Env, S: Memory> {
     memory: Rc<S>,
     snapshots: Snapshots<E>,
     state: Rc<State>,
-    mutant: Option<Mutant>,
 }
 
 /// The applier's progress, shared with its readers.
@@ -79,23 +78,13 @@ impl State {
 }
 
 impl<E: Env, S: Memory> Applier<E, S> {
-    pub fn new(
-        memory: &Rc<S>,
-        snapshots: &Snapshots<E>,
-        state: &Rc<State>,
-        mutant: Option<Mutant>,
-    ) -> Applier<E, S> {
-        Applier {
-            memory: memory.clone(),
-            snapshots: snapshots.clone(),
-            state: state.clone(),
-            mutant,
-        }
+    pub fn new(memory: &Rc<S>, snapshots: &Snapshots<E>, state: &Rc<State>) -> Applier<E, S> {
+        Applier { memory: memory.clone(), snapshots: snapshots.clone(), state: state.clone() }
     }
 
     fn take_in(&self, entry: &Entry) -> io::Result<()> {
         let id = entry.log_id;
-        if armed(self.mutant) != Some(Mutant::ApplyUncommitted) {
+        if !is_active(Mutant::ApplyUncommitted) {
             apply_to(&*self.memory, entry)?;
         }
         if let Payload::Membership(membership) = &entry.payload {
@@ -166,7 +155,7 @@ impl<E: Env, S: Memory> RaftStateMachine<Types> for Applier<E, S> {
         self.memory.restore(&body, Offset::new(end)).map_err(io::Error::other)?;
         *self.state.membership.borrow_mut() = meta.last_membership.clone();
         *self.state.last.borrow_mut() = meta.last_log_id;
-        if armed(self.mutant) != Some(Mutant::ShowReplaced) {
+        if !is_active(Mutant::ShowReplaced) {
             self.state.restored.set(end);
         }
         self.state.applied.raise(end);

@@ -20,7 +20,7 @@ use std::rc::Rc;
 
 use engine::env::Env;
 use engine::ids::BrokerId;
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::time::Instant;
 use engine::wait::{Gate, Pass, Watch};
 use futures_lite::future;
@@ -151,7 +151,7 @@ impl<E: Env> Peers<E> {
     /// Whether a member with this node's id is this node, and not one that it replaces.
     pub fn is_me(&self, member: &Voter) -> bool {
         member.directory.is_none_or(|directory| directory == self.0.facts.directory())
-            || armed(self.0.options.mutant) == Some(Mutant::CampaignAsPredecessor)
+            || is_active(Mutant::CampaignAsPredecessor)
     }
 
     /// Whether this node has the lowest id of several configured voters.
@@ -301,7 +301,7 @@ impl<E: Env> Peers<E> {
         }
         let mine = self.number();
         let is_same = if self.has_log() { number == mine } else { number >= mine };
-        if !is_same && armed(self.0.options.mutant) != Some(Mutant::ObeyStrangers) {
+        if !is_same && !is_active(Mutant::ObeyStrangers) {
             return Err(RefusalV1::OtherQuorum);
         }
         self.0.answering.enter().ok_or(RefusalV1::Unmet)
@@ -328,7 +328,7 @@ impl<E: Env> Peers<E> {
         let known = self.0.facts.peer(id, directory);
         self.directory(id) == Some(directory)
             && known.is_none_or(|known| known.run != run || words.last() != Some(&known.word))
-            && armed(self.0.options.mutant) != Some(Mutant::BelieveTwins)
+            && !is_active(Mutant::BelieveTwins)
     }
 
     /// Answers a greeting. Each run is remembered before it is welcomed.
@@ -344,7 +344,7 @@ impl<E: Env> Peers<E> {
         let new = PeerV2 { id: id.0, directory: directory.0, run, word };
         let known = self.0.facts.peer(id, directory);
         let is_newest = self.is_newest(from, run, words);
-        if !is_newest && armed(self.0.options.mutant) != Some(Mutant::BelieveCopies) {
+        if !is_newest && !is_active(Mutant::BelieveCopies) {
             tracing::warn!(node = %id, %directory, "refused a copy of an older directory");
             return Ok(ReplyBodyV1::Refused(RefusalV1::OldCopy));
         }
@@ -519,7 +519,7 @@ impl<E: Env> Peers<E> {
                 return Ok(Err(RefusalV1::OtherQuorum));
             }
             let is_replacement = ask.to_directory.is_some() && ask.body.is_ahead_of(self.last());
-            if !is_replacement || armed(self.0.options.mutant) == Some(Mutant::RefuseReplacements) {
+            if !is_replacement || is_active(Mutant::RefuseReplacements) {
                 return Ok(Err(stranger));
             }
             if self.0.welcomed.borrow().get(&from).is_none_or(|by| by.directory != directory) {

@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 use engine::crc::crc32c;
 use engine::env::{Env, File, Open, patiently};
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use openraft::async_runtime::Mutex;
 
 use super::layout::{self, SealError, SnapshotMetaV1};
@@ -56,7 +56,6 @@ struct Inner<E: Env> {
     dir: PathBuf,
     /// One write at a time. It has the snapshot that is whole in [`RECEIVED`].
     writing: Lock<Option<SnapshotMeta>>,
-    mutant: Option<Mutant>,
 }
 
 /// A snapshot in memory.
@@ -73,9 +72,9 @@ pub(super) fn end_of(meta: &SnapshotMeta) -> u64 {
 
 impl<E: Env> Snapshots<E> {
     /// The snapshots in `dir`, which must exist.
-    pub fn new(env: &E, dir: &Path, mutant: Option<Mutant>) -> Snapshots<E> {
+    pub fn new(env: &E, dir: &Path) -> Snapshots<E> {
         let (env, dir, writing) = (env.clone(), dir.to_owned(), Lock::new(None));
-        Snapshots(Rc::new(Inner { env, dir, writing, mutant }))
+        Snapshots(Rc::new(Inner { env, dir, writing }))
     }
 
     /// The newest intact snapshot. Damaged ones are skipped and set aside; the log then shows
@@ -122,7 +121,7 @@ impl<E: Env> Snapshots<E> {
         let mut received = self.0.writing.lock().await;
         let (env, dir) = (&self.0.env, &self.0.dir);
         let path = self.path(end_of(meta));
-        if armed(self.0.mutant) == Some(Mutant::SnapshotInPlace) {
+        if is_active(Mutant::SnapshotInPlace) {
             return self.write(&path, &encode(meta, body), false).await;
         }
         let whole = match received.take_if(|it| it == meta) {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use engine::env::{Env, Queue};
 use engine::ids::Offset;
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::time::{Instant, Timestamp};
 use engine::wait::Watch;
 use futures_lite::future;
@@ -94,10 +94,6 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         let state = State { soft, begun: false, next_token: 0, queued, waiting, ended: None };
         let (sink, activity) = (Rc::new(sink), Watch::new(0));
         Driver { env: env.clone(), config: config.into(), sink, state: state.into(), activity }
-    }
-
-    pub fn mutant(&self) -> Option<Mutant> {
-        M::runtime_mutant(&self.config.borrow())
     }
 
     /// Changes the settings for later decisions.
@@ -274,7 +270,7 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     }
 
     fn release(&self, mut out: Outcome<M>, committed: Offset, commit: C) {
-        if armed(self.mutant()) == Some(Mutant::ReplyBeforeCommit) {
+        if is_active(Mutant::ReplyBeforeCommit) {
             out.early.append(&mut out.replies);
         }
         let complete =

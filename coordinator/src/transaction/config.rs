@@ -18,10 +18,6 @@ pub struct TransactionConfig {
     /// Most bytes of records that one request may write; at most the batch that the internal topic
     /// takes (its `max.message.bytes`). Bounds the partitions of one transaction.
     pub records_bytes_max: usize,
-    /// A mutant, for tests that prove that they detect it. `None` everywhere else.
-    pub mutant: Option<Mutant>,
-    /// The same for the machine's driver.
-    pub runtime_mutant: Option<runtime::Mutant>,
 }
 
 impl Default for TransactionConfig {
@@ -31,8 +27,6 @@ impl Default for TransactionConfig {
             id_expiration: Duration::from_secs(7 * 24 * 3600),
             id_expiration_check: Duration::from_secs(3600),
             records_bytes_max: 1 << 20,
-            mutant: None,
-            runtime_mutant: None,
         }
     }
 }

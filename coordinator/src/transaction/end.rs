@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::request::{Decision, EndTxn, Fault, Producer};
 use super::state::{EPOCH_MAX, State, Transaction};
@@ -58,7 +58,7 @@ pub(super) fn end(
         _ if !end.bumps && known.state.is_commit() == end.commit => return Ok(client),
         _ => return Err(Fault::InvalidTxnState),
     }
-    let bumps = end.bumps && armed(seen.config.mutant) != Some(Mutant::KeepsEpoch);
+    let bumps = end.bumps && !is_active(Mutant::KeepsEpoch);
     let next_id = match bumps && known.producer.is_exhausted() {
         true => Some(end.new_id.ok_or(Fault::NeedsProducerId)?),
         false => None,
@@ -87,7 +87,7 @@ pub(super) fn fence(
     out: &mut Outcome<Transactions>,
 ) {
     let mut producer = known.producer.next();
-    if armed(seen.config.mutant) == Some(Mutant::BumpsTwice) {
+    if is_active(Mutant::BumpsTwice) {
         producer.epoch.0 = producer.epoch.0.wrapping_add(1);
     }
     let aborted = Transaction {
@@ -126,7 +126,7 @@ pub(super) fn complete(
 ) {
     let Some((id, known)) = seen.hard.get_key_value(&*decision.transactional_id) else { return };
     let same = (known.producer, known.updated) == (decision.producer, decision.decided);
-    let blind = armed(seen.config.mutant) == Some(Mutant::CompletesAnother);
+    let blind = is_active(Mutant::CompletesAnother);
     // Markers are written again after a failover, and then reported more than once.
     if known.state.is_preparing() && (same || blind) {
         remember(id, known.completed(seen.at.wall), out);

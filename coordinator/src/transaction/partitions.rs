@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::request::{AddPartitions, Fault, Missing, Producer};
 use super::state::{State, Transaction};
@@ -51,13 +51,12 @@ fn add_one(
     let asked = add.partitions.iter().flat_map(|(topic, partitions)| {
         partitions.iter().map(move |partition| (topic.as_str(), *partition))
     });
-    let is = |mutant| armed(seen.config.mutant) == Some(mutant);
-    if add.verify_only && is(Mutant::VerifiesBlindly) {
+    if add.verify_only && is_active(Mutant::VerifiesBlindly) {
         return Ok(Missing::new());
     }
     check(known, add.producer)?;
     let completing = known.state.is_preparing();
-    if completing && !is(Mutant::AddsWhileCompleting) {
+    if completing && !is_active(Mutant::AddsWhileCompleting) {
         return Err(Fault::ConcurrentTransactions);
     }
     let is_new = |(topic, partition): &(&str, i32)| {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use engine::ids::ProducerEpoch;
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::request::{Fault, InitProducerId, Producer};
 use super::state::{EPOCH_MAX, State, Transaction};
@@ -47,7 +47,7 @@ pub(super) fn init(
         }
         _ if step == Step::Repeat => Ok(known.producer),
         State::Empty | State::CompleteCommit | State::CompleteAbort => {
-            let is_fencing = armed(seen.config.mutant) != Some(Mutant::FencesNobody);
+            let is_fencing = !is_active(Mutant::FencesNobody);
             let (producer, previous_id) = match known.producer {
                 present if present.is_exhausted() => {
                     let new_id = init.new_id.ok_or(Fault::NeedsProducerId)?;

@@ -17,8 +17,8 @@ use crate::kit;
 /// Steps of one run before everything heals.
 const STEPS: usize = 160;
 
-fn run(seed: u64, mutant: Option<Mutant>) {
-    let mut world = World::new(seed, mutant);
+fn run(seed: u64) {
+    let mut world = World::new(seed);
     for _ in 0..STEPS {
         world.step();
     }
@@ -28,7 +28,7 @@ fn run(seed: u64, mutant: Option<Mutant>) {
 
 #[test]
 fn whatever_brokers_do_the_invariants_hold() {
-    kit::each_seed(300, |seed| run(seed, None));
+    kit::each_seed(300, |seed| run(seed));
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn mutants_are_caught() {
 #[test]
 fn the_same_seed_is_the_same_story() {
     let story = |seed| {
-        let mut world = World::new(seed, None);
+        let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());
         world.log
     };

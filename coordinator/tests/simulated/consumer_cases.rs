@@ -20,6 +20,7 @@ use coordinator::group::request::*;
 use coordinator::group::{Group, GroupConfig};
 use coordinator::machine::Stored;
 use engine::ids::PartitionIndex;
+use engine::mutants::with;
 
 use crate::groups::alone::*;
 use crate::groups::topics::Table;
@@ -235,11 +236,10 @@ fn members_share_and_go_on_after_a_failover() {
 }
 
 /// A group of `a` on brokers whose sessions are of 6 to 60 seconds, usually the shortest.
-fn with_own(own: Own, mutant: Option<Mutant>) -> Fixture {
+fn with_own(own: Own) -> Fixture {
     let mut config = GroupConfig::default();
     config.consumer.times.min.session = Duration::from_secs(6);
     config.consumer.times.usual.session = Duration::from_secs(6);
-    config.consumer.mutant = mutant;
     let mut fixture = Fixture::with(config);
     fixture.topics.set_own("g", own);
     fixture.topics.set_own("another", Own { session: Some(Duration::from_secs(9)), ..own });
@@ -254,7 +254,7 @@ fn slow() -> Own {
 
 #[test]
 fn a_group_goes_by_its_own_times_and_is_told_when_they_change() {
-    let mut fixture = with_own(slow(), None);
+    let mut fixture = with_own(slow());
     for _ in 0..3 {
         fixture.g.pass_ms(59_900);
         let told = fixture.beat(living("a", 1)).expect("its session is its group's");
@@ -273,7 +273,7 @@ fn a_group_goes_by_its_own_times_and_is_told_when_they_change() {
     // Values outside the broker's bounds are clamped.
     let (long, short) = (Duration::from_secs(100), Duration::from_secs(1));
     let own = Own { session: Some(long), heartbeat_interval: Some(short), ..Own::default() };
-    let mut fixture = with_own(own, None);
+    let mut fixture = with_own(own);
     let told = fixture.beat(living("a", 1)).expect("it lives");
     assert_eq!(told.interval, Bounds::default().min.heartbeat_interval);
     fixture.g.pass_ms(59_900);
@@ -284,8 +284,8 @@ fn a_group_goes_by_its_own_times_and_is_told_when_they_change() {
 
 #[test]
 fn a_machine_that_takes_over_does_not_end_what_it_does_not_know() {
-    let after = |own: Own, mutant: Option<Mutant>, sees: bool, millis: u64| {
-        let mut fixture = with_own(own, mutant);
+    let after = |own: Own, sees: bool, millis: u64| {
+        let mut fixture = with_own(own);
         fixture.g.fail_over();
         fixture.g.pass_ms(10);
         if sees {
@@ -296,13 +296,13 @@ fn a_machine_that_takes_over_does_not_end_what_it_does_not_know() {
     };
     let (gone, usual) = (Err(Fault::UnknownMemberId), Own::default());
     // The group's session timeout is longer than the broker's, but the machine has not seen it.
-    assert_eq!(after(slow(), None, false, 15_000), Ok(15));
-    assert_eq!(after(slow(), Some(Mutant::OwnTimesForgotten), false, 15_000), gone);
-    assert_eq!(after(slow(), None, false, 60_000), gone, "the longest that there can be");
+    assert_eq!(after(slow(), false, 15_000), Ok(15));
+    assert_eq!(with(Some(Mutant::OwnTimesForgotten), || after(slow(), false, 15_000)), gone);
+    assert_eq!(after(slow(), false, 60_000), gone, "the longest that there can be");
     // Once the machine sees the settings, each group has its own timeout.
-    assert_eq!(after(slow(), None, true, 59_900), Ok(15));
-    assert_eq!(after(usual, None, true, 5_900), Ok(5));
-    assert_eq!(after(usual, None, true, 6_000), gone);
+    assert_eq!(after(slow(), true, 59_900), Ok(15));
+    assert_eq!(after(usual, true, 5_900), Ok(5));
+    assert_eq!(after(usual, true, 6_000), gone);
 }
 
 #[test]
@@ -375,9 +375,8 @@ fn what_one_batch_does_not_hold_is_refused_to_who_wants_it() {
 
 /// How many members there are after the session of a static one that went away, whose successor was
 /// refused because it wants too much.
-fn left_after_a_refused_return(mutant: Option<Mutant>) -> usize {
+fn left_after_a_refused_return() -> usize {
     let mut fixture = Fixture::new();
-    fixture.g.config.consumer.mutant = mutant;
     fixture.topics.set("large", 1_000);
     fixture.beat(joining("a")).expect("it joins");
     let named = |beat: Beat| Beat { instance: Some("i".into()), ..beat };
@@ -395,8 +394,12 @@ fn left_after_a_refused_return(mutant: Option<Mutant>) -> usize {
 
 #[test]
 fn who_could_not_be_replaced_keeps_its_place_for_its_session() {
-    assert_eq!(left_after_a_refused_return(None), 1);
-    assert_eq!(left_after_a_refused_return(Some(Mutant::RefusedPlaceForgotten)), 2, "for ever");
+    assert_eq!(left_after_a_refused_return(), 1);
+    assert_eq!(
+        with(Some(Mutant::RefusedPlaceForgotten), left_after_a_refused_return),
+        2,
+        "for ever"
+    );
 }
 
 #[test]
@@ -405,10 +408,9 @@ fn a_target_that_is_made_later_is_refused_to_who_wants_it_all_the_same() {
         let described = fixture.describe().expect("it is there");
         (described.epoch, described.assignment_epoch)
     };
-    let late = |mutant: Option<Mutant>| {
+    let late = || {
         let mut fixture = Fixture::with(GroupConfig::default());
         fixture.g.config.consumer.records_bytes_max = 3_000;
-        fixture.g.config.consumer.mutant = mutant;
         fixture.beat(joining("a")).expect("it joins");
         fixture.topics.set("large", 1_000);
         fixture.g.pass_ms(300);
@@ -419,8 +421,8 @@ fn a_target_that_is_made_later_is_refused_to_who_wants_it_all_the_same() {
         }
         (joined, epochs(&mut fixture))
     };
-    assert_eq!(late(None), (Err(Fault::GroupTooLarge), (1, 1)));
-    let (joined, epochs_then) = late(Some(Mutant::LateTargetUnchecked));
+    assert_eq!(late(), (Err(Fault::GroupTooLarge), (1, 1)));
+    let (joined, epochs_then) = with(Some(Mutant::LateTargetUnchecked), late);
     assert!(joined.is_ok() && epochs_then == (2, 1), "{epochs_then:?}: it never gets anything");
 
     // A growing topic does not evict its consumers: they keep their assignments.

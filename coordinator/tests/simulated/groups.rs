@@ -48,28 +48,22 @@ fn mixed_members_are_served() {
 #[test]
 fn classic_mutants_are_caught() {
     for mutant in group::Mutant::ALL {
-        kit::catch(mutant, |seed, mutant| {
-            World::run(seed, Members::Classic, GroupConfig { mutant, ..GroupConfig::default() })
-        });
+        kit::catch(mutant, |seed| World::run(seed, Members::Classic, GroupConfig::default()));
     }
 }
 
 fn catch(members: Members, mutant: consumer::Mutant) {
-    kit::catch(mutant, |seed, mutant| {
-        let mut config = GroupConfig::default();
-        config.consumer.mutant = mutant;
-        World::run(seed, members, config)
-    });
+    kit::catch(mutant, |seed| World::run(seed, members, GroupConfig::default()));
 }
 
 #[test]
 fn consumer_mutants_are_caught() {
-    consumer::Mutant::ALL.into_iter().for_each(|mutant| catch(Members::Consumer, mutant));
+    consumer::Mutant::ALL.into_iter().for_each(|mutant| catch(Members::Consumer));
 }
 
 #[test]
 fn mixed_mutants_are_caught() {
-    consumer::Mutant::MIGRATION.into_iter().for_each(|mutant| catch(Members::Mixed, mutant));
+    consumer::Mutant::MIGRATION.into_iter().for_each(|mutant| catch(Members::Mixed));
 }
 
 #[test]

@@ -30,8 +30,8 @@ pub fn each_seed<T: Send>(count: u64, run: impl Fn(u64) -> T + Sync) -> Vec<T> {
 }
 
 /// [`seeds::catch`] for a run that fails by a panic.
-pub fn catch<M: Copy + Debug, T>(mutant: M, run: impl Fn(u64, Option<M>) -> T) {
-    seeds::catch(mutant, |seed, mutant| attempt(|| run(seed, mutant)));
+pub fn catch<M: Copy + Debug + 'static, T>(mutant: M, run: impl Fn(u64) -> T) {
+    seeds::catch(mutant, |seed| attempt(|| run(seed)));
 }
 
 pub fn random(seed: u64) -> Random {

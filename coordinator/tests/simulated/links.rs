@@ -11,19 +11,19 @@ use coordinator::{group, link};
 use engine::env::sim::Sim;
 
 use crate::kit;
-use world::{Bugs, Outcome, World};
+use world::{Outcome, World};
 
-fn run(seed: u64, bugs: Bugs) -> Outcome {
+fn run(seed: u64) -> Outcome {
     let sim = Sim::new(seed);
     let node = sim.node();
     let env = node.env();
-    let story = async { World::new(env, kit::random(seed), bugs).await.run().await };
+    let story = async { World::new(env, kit::random(seed)).await.run().await };
     node.run(story).expect("nobody ends the node")
 }
 
 #[test]
 fn a_mirror_keeps_its_invariants() {
-    let outcomes = kit::each_seed(200, |seed| run(seed, Bugs::default()));
+    let outcomes = kit::each_seed(200, run);
     let count = |has: fn(&Outcome) -> bool| outcomes.iter().filter(|it| has(it)).count();
     let counts = [
         ("promoted", count(|it| it.is_promoted)),
@@ -43,11 +43,11 @@ fn a_mirror_keeps_its_invariants() {
 #[test]
 fn mutants_are_caught() {
     for mutant in replication::mutant::Mutant::OF_MIRRORS {
-        kit::catch(mutant, |seed, replica| run(seed, Bugs { replica, ..Bugs::default() }));
+        kit::catch(mutant, run);
     }
     for mutant in [link::Mutant::OffsetsUnclamped, link::Mutant::PromotesWhileMoving] {
-        kit::catch(mutant, |seed, link| run(seed, Bugs { link, ..Bugs::default() }));
+        kit::catch(mutant, run);
     }
     let mutant = group::Mutant::CopyOverMembers;
-    kit::catch(mutant, |seed, group| run(seed, Bugs { group, ..Bugs::default() }));
+    kit::catch(mutant, run);
 }

@@ -19,8 +19,8 @@ use engine::env::sim::{End, Fault, OpKind, seeds};
 use crate::kit;
 
 /// One run: some seconds in which bad things happen, then all is well.
-fn run(seed: u64, voters: usize, mutant: Option<Mutant>) -> (u64, usize, usize) {
-    let cluster = Cluster::new(seed, voters, mutant);
+fn run(seed: u64, voters: usize) -> (u64, usize, usize) {
+    let cluster = Cluster::new(seed, voters);
     let random = cluster.sim.workload(0);
     cluster.heal();
     let misfortunes = 4 + random.below(10);
@@ -37,7 +37,7 @@ fn run(seed: u64, voters: usize, mutant: Option<Mutant>) -> (u64, usize, usize) 
 
 #[test]
 fn one_alone_decides_at_once() {
-    let cluster = Cluster::new(1, 1, None);
+    let cluster = Cluster::new(1, 1);
     cluster.heal();
     // Before an election timeout. A simulated flush may take 36 ms.
     cluster
@@ -47,7 +47,7 @@ fn one_alone_decides_at_once() {
 
 #[test]
 fn three_agree() {
-    let cluster = Cluster::new(1, 3, None);
+    let cluster = Cluster::new(1, 3);
     cluster.heal();
     cluster.within(Duration::from_secs(2), "somebody leads", || cluster.leader().is_some());
     cluster.settle();
@@ -57,7 +57,7 @@ fn three_agree() {
 #[test]
 fn an_election_follows_the_lease_and_one_timeout() {
     let mut took = Vec::from_iter((0..21).map(|seed| {
-        let cluster = Cluster::new(seed, 3, None);
+        let cluster = Cluster::new(seed, 3);
         cluster.heal();
         cluster.settle();
         cluster.sim.run_for(Duration::from_secs(1));
@@ -75,8 +75,8 @@ fn an_election_follows_the_lease_and_one_timeout() {
 
 /// One run with repeated short power cuts, on one node or on all at once. It exposes state that was
 /// acknowledged but not stored.
-fn storm(seed: u64, voters: usize, mutant: Option<Mutant>) {
-    let mut cluster = Cluster::new(seed, voters, mutant);
+fn storm(seed: u64, voters: usize) {
+    let mut cluster = Cluster::new(seed, voters);
     // So that the log lets go of entries several times between two cuts.
     cluster.options.snapshot_bytes = 60;
     let random = cluster.sim.workload(0);
@@ -98,8 +98,8 @@ fn storm(seed: u64, voters: usize, mutant: Option<Mutant>) {
 
 /// One run in which the leader is cut off repeatedly. It keeps appending entries that no other node
 /// receives, until the others' snapshot replaces them.
-fn apart(seed: u64, voters: usize, mutant: Option<Mutant>) {
-    let mut cluster = Cluster::new(seed, voters, mutant);
+fn apart(seed: u64, voters: usize) {
+    let mut cluster = Cluster::new(seed, voters);
     cluster.options.snapshot_bytes = 60;
     let random = cluster.sim.workload(0);
     cluster.heal();
@@ -116,8 +116,8 @@ fn apart(seed: u64, voters: usize, mutant: Option<Mutant>) {
 }
 
 /// One run in which all lose their power as soon as one leads. Later writes would hide an unsynced vote.
-fn just_elected(seed: u64, mutant: Option<Mutant>) {
-    let cluster = Cluster::new(seed, 3, mutant);
+fn just_elected(seed: u64) {
+    let cluster = Cluster::new(seed, 3);
     let (limit, term) = (Duration::from_secs(20), |at| Some(cluster.voter(at)?.status().term));
     for _ in 0..4 {
         cluster.heal();
@@ -133,11 +133,11 @@ fn just_elected(seed: u64, mutant: Option<Mutant>) {
 
 #[test]
 fn a_leader_remembers_its_election() {
-    kit::each_seed(10, |seed| just_elected(seed, None));
+    kit::each_seed(10, |seed| just_elected(seed));
 }
 
 fn runs(count: u64, voters: usize) {
-    let runs = kit::each_seed(count, |seed| run(seed, voters, None));
+    let runs = kit::each_seed(count, |seed| run(seed, voters));
     if !seeds::are_default() {
         return;
     }
@@ -159,23 +159,23 @@ fn whatever_happens_to_five() {
 #[test]
 fn whatever_the_power_does() {
     kit::each_seed(2, |seed| {
-        storm(seed, 3, None);
-        storm(seed, 5, None);
+        storm(seed, 3);
+        storm(seed, 5);
     });
 }
 
 #[test]
 fn whoever_is_cut_off() {
     kit::each_seed(2, |seed| {
-        apart(seed, 3, None);
-        apart(seed, 5, None);
+        apart(seed, 3);
+        apart(seed, 5);
     });
 }
 
 #[test]
 fn a_voter_without_room_for_a_snapshot_says_so_and_goes_on_later() {
     kit::each_seed(4, |seed| {
-        let cluster = Cluster::new(seed, 3, None);
+        let cluster = Cluster::new(seed, 3);
         cluster.heal();
         cluster.settle();
         let at = (cluster.leader().expect("one leads") + 1) % 3;
@@ -196,7 +196,7 @@ fn a_voter_without_room_for_a_snapshot_says_so_and_goes_on_later() {
 #[test]
 fn a_voter_whose_device_fails_under_a_snapshot_ends() {
     kit::each_seed(4, |seed| {
-        let cluster = Cluster::new(seed, 3, None);
+        let cluster = Cluster::new(seed, 3);
         cluster.heal();
         cluster.settle();
         let at = (cluster.leader().expect("one leads") + 1) % 3;
@@ -216,7 +216,7 @@ fn a_voter_whose_device_fails_under_a_snapshot_ends() {
 
 #[test]
 fn a_leader_knows_when_no_majority_has_room() {
-    let cluster = Cluster::new(1, 3, None);
+    let cluster = Cluster::new(1, 3);
     cluster.heal();
     cluster.settle();
     let at = cluster.leader().expect("one leads");
@@ -234,7 +234,7 @@ fn a_leader_knows_when_no_majority_has_room() {
 
 #[test]
 fn an_entry_that_takes_seconds_to_send_is_committed() {
-    let cluster = Cluster::new(1, 3, None);
+    let cluster = Cluster::new(1, 3);
     cluster.heal();
     cluster.settle();
     let at = cluster.leader().expect("one leads");
@@ -255,7 +255,7 @@ fn an_entry_that_takes_seconds_to_send_is_committed() {
 #[test]
 fn the_same_seed_is_the_same_run() {
     for seed in [3, 17, 1234] {
-        assert_eq!(run(seed, 3, None), run(seed, 3, None));
+        assert_eq!(run(seed, 3), run(seed, 3));
     }
 }
 
@@ -263,17 +263,17 @@ fn the_same_seed_is_the_same_run() {
 #[test]
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
-        kit::catch(mutant, |seed, active| match mutant {
-            Mutant::VoteUnsynced => just_elected(seed, active),
-            Mutant::FoundUnasked => upkeep::grown(seed, active),
-            Mutant::ObeyStrangers => upkeep::claimed(seed, active),
-            Mutant::BelieveCopies => upkeep::restored(seed, active),
-            Mutant::RefuseReplacements => replacements::missed(seed, active),
-            Mutant::CampaignAsPredecessor => replacements::founder(seed, active),
+        kit::catch(mutant, |seed| match mutant {
+            Mutant::VoteUnsynced => just_elected(seed),
+            Mutant::FoundUnasked => upkeep::grown(seed),
+            Mutant::ObeyStrangers => upkeep::claimed(seed),
+            Mutant::BelieveCopies => upkeep::restored(seed),
+            Mutant::RefuseReplacements => replacements::missed(seed),
+            Mutant::CampaignAsPredecessor => replacements::founder(seed),
             _ => {
-                storm(seed, 3, active);
-                apart(seed, 3, active);
-                run(seed, 3, active);
+                storm(seed, 3);
+                apart(seed, 3);
+                run(seed, 3);
             }
         });
     }
@@ -281,7 +281,7 @@ fn mutants_are_caught() {
 
 #[test]
 fn an_emptied_voter_is_not_let_in_again_under_its_name() {
-    let cluster = Cluster::new(5, 3, None);
+    let cluster = Cluster::new(5, 3);
     cluster.heal();
     cluster.settle();
     let before = cluster.truth.borrow().acknowledged.len();
@@ -320,7 +320,7 @@ fn an_emptied_voter_is_not_let_in_again_under_its_name() {
 
 #[test]
 fn voters_come_and_go_in_odd_numbers() {
-    let mut cluster = Cluster::new(6, 3, None);
+    let mut cluster = Cluster::new(6, 3);
     cluster.add_place(4);
     cluster.add_place(5);
     cluster.heal();
@@ -366,7 +366,7 @@ fn voters_come_and_go_in_odd_numbers() {
 #[test]
 fn the_lead_is_handed_over() {
     kit::each_seed(10, |seed| {
-        let cluster = Cluster::new(seed, 3, None);
+        let cluster = Cluster::new(seed, 3);
         cluster.heal();
         cluster.settle();
         let at = cluster.leader().unwrap();
@@ -381,7 +381,7 @@ fn the_lead_is_handed_over() {
 #[test]
 fn one_that_cannot_be_a_voter_is_told_why() {
     let refusal = |change: &dyn Fn(&mut coordinator::quorum::Options)| {
-        let mut cluster = Cluster::new(1, 3, None);
+        let mut cluster = Cluster::new(1, 3);
         change(&mut cluster.options);
         cluster.start(0);
         cluster.sim.run_for(Duration::from_millis(500));
@@ -389,7 +389,7 @@ fn one_that_cannot_be_a_voter_is_told_why() {
     };
     assert_eq!(refusal(&|_| ()), None);
     for voters in [2, 4, 6, 8] {
-        let cluster = Cluster::new(1, voters, None);
+        let cluster = Cluster::new(1, voters);
         cluster.start(0);
         cluster.sim.run_for(Duration::from_millis(500));
         let error = cluster.places[0].refused.take().unwrap().to_string();
@@ -398,7 +398,7 @@ fn one_that_cannot_be_a_voter_is_told_why() {
     // A directory of another cluster, and of another node.
     for (id, name, why) in [(1, "other", "belongs to cluster"), (2, "simulated", "belongs to node")]
     {
-        let mut cluster = Cluster::new(1, 1, None);
+        let mut cluster = Cluster::new(1, 1);
         cluster.heal();
         cluster.settle();
         cluster.places[0].node.end(End::Kill);

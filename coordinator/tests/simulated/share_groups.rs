@@ -15,7 +15,7 @@ const SEEDS: u64 = 2_000;
 
 #[test]
 fn invariants_hold() {
-    let runs = kit::each_seed(SEEDS, |seed| World::run(seed, None));
+    let runs = kit::each_seed(SEEDS, |seed| World::run(seed));
     let floors = [
         ("confirmed", 3.0),
         ("refused", 0.3),
@@ -38,5 +38,5 @@ fn mutants_are_caught() {
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    kit::each_seed(10, |seed| assert_eq!(World::run(seed, None), World::run(seed, None)));
+    kit::each_seed(10, |seed| assert_eq!(World::run(seed), World::run(seed)));
 }

@@ -38,9 +38,8 @@ struct World {
 
 impl World {
     /// Returns how often a task has moved.
-    fn run(seed: u64, mutant: Option<Mutant>) -> usize {
+    fn run(seed: u64) -> usize {
         let (random, mut config) = (kit::random(seed), GroupConfig::default());
-        config.streams.mutant = mutant;
         let mut f = Fixture::new(config, &["t", "r", "c"].map(|name| (name, PARTITIONS)));
         f.settings.standbys = random.index(3);
         f.settings.assignment_interval = Duration::from_millis(random.pick(&[0, 1_000]));
@@ -175,7 +174,7 @@ impl World {
 
 #[test]
 fn invariants_hold() {
-    let runs = kit::each_seed(500, |seed| World::run(seed, None));
+    let runs = kit::each_seed(500, |seed| World::run(seed));
     assert!(runs.iter().sum::<usize>() > 5 * runs.len(), "tasks move");
 }
 

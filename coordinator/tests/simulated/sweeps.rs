@@ -124,9 +124,7 @@ fn whatever_happens_between_two_steps_the_invariants_hold() {
 
 #[test]
 fn mutants_are_caught() {
-    kit::catch(HealingMutant::LeavingBrokerRejoins, |seed, mutant| {
-        engine::mutants::with(mutant, || run(seed))
-    });
+    kit::catch(HealingMutant::LeavingBrokerRejoins, run);
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn copies_are_exactly_once() {
     let (mut failovers, mut begun, mut ended) = (0, 0, 0);
     let (mut states, mut of_groups) = (BTreeSet::new(), BTreeSet::new());
     let runs = kit::each_seed(SEEDS, |seed| {
-        let world = World::new(seed, None).run();
+        let world = World::new(seed).run();
         let counts = [world.failovers, world.transactions, world.oracle.ended() as u64];
         (counts, world.taken_over, world.groups_taken_over)
     });
@@ -46,17 +46,17 @@ fn copies_are_exactly_once() {
 #[test]
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
-        kit::catch(mutant, |seed, mutant| World::new(seed, mutant.map(Bug::Machine)).run());
+        kit::catch(mutant, |seed| World::new(seed).run());
     }
     for bug in [Bug::EffectsEarly, Bug::MarkerToldEarly] {
-        kit::catch(bug, |seed, bug| World::new(seed, bug).run());
+        kit::catch(bug, |seed| World::new(seed).run());
     }
 }
 
 #[test]
 fn a_seed_is_one_story() {
     let story = |seed| {
-        let world = World::new(seed, None).run();
+        let world = World::new(seed).run();
         (world.now, world.failovers, world.transactions, world.oracle.ended())
     };
     kit::each_seed(10, |seed| {

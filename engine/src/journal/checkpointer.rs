@@ -101,7 +101,7 @@ async fn free<E: Env>(wal: &Wal<E>, count: usize) -> io::Result<()> {
     let failed = |_| io::Error::other("a frame was not written");
     wal.written.reach(live_from - 1).await.map_err(failed)?;
     match wal.kind {
-        _ if wal.has(Mutant::ReuseUnsettled) => {}
+        _ if is_active(Mutant::ReuseUnsettled) => {}
         Kind::Synced => flush(wal, logs).await?,
         Kind::Buffered => _ = reach_all(&living(&logs), Goal::Written).await,
     }

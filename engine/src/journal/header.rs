@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::DIR;
 use super::frame::{Header, Kind};
 use crate::env::{Env, File, Open, Trouble};
-use crate::mutants::{Mutant, armed};
+use crate::mutants::{Mutant, is_active};
 use crate::wait::Turns;
 
 /// The pause before a step is tried again that has lacked space, descriptors or memory.
@@ -30,8 +30,8 @@ pub(super) struct HeaderFile<E: Env> {
 }
 
 impl<E: Env> HeaderFile<E> {
-    pub fn new(env: &E, data: &Path, index: usize, mutant: Option<Mutant>) -> HeaderFile<E> {
-        let session = if armed(mutant) == Some(Mutant::ReplayTwice) { 0 } else { env.random() };
+    pub fn new(env: &E, data: &Path, index: usize) -> HeaderFile<E> {
+        let session = if is_active(Mutant::ReplayTwice) { 0 } else { env.random() };
         HeaderFile {
             env: env.clone(),
             data: data.to_owned(),

@@ -14,7 +14,7 @@ use super::DIR;
 use super::frame::{Header, Kind, OldHeader};
 use super::header::in_use;
 use crate::env::{BLOCK_ALIGN, Entry, Env, File, Open, is_unreadable, patiently};
-use crate::mutants::{Mutant, StoreMutant, armed, is_active};
+use crate::mutants::{Mutant, StoreMutant, active, is_active};
 
 mod replay;
 mod scan;
@@ -45,7 +45,7 @@ impl Replayed {
     }
 }
 
-/// The result of [`recover_some`].
+/// The result of [`recover`].
 #[derive(Default)]
 pub(crate) struct Outcome {
     pub replayed: Replayed,
@@ -53,21 +53,6 @@ pub(crate) struct Outcome {
     pub damaged: Vec<String>,
     /// A journal was not closed.
     pub has_crashed: bool,
-}
-
-impl Outcome {
-    /// Turns damage into an error, once.
-    pub(super) async fn report<E: Env>(self, env: &E, data: &Path) -> io::Result<Replayed> {
-        if self.damaged.is_empty() {
-            return Ok(self.replayed);
-        }
-        acknowledge_loss(env, data, &self.damaged).await?;
-        let why = format!(
-            "a journal in {} was damaged, and synced records may be lost. All others were restored.",
-            data.join(DIR).display()
-        );
-        Err(io::Error::new(io::ErrorKind::InvalidData, why))
-    }
 }
 
 /// Stops reporting these journals as damaged.
@@ -82,26 +67,21 @@ pub(crate) async fn acknowledge_loss<E: Env>(
     Ok(())
 }
 
-/// Durably restores every log in a data directory from its journal, and removes the journals. Call
-/// it once for all shards, before any log there is opened. `mutant` is for tests.
+/// Durably restores the logs in a data directory from the journals whose name is `chosen`, and removes those journals. Call
+/// it before any of these logs is opened. About `window_bytes` of frames are in memory at a time.
 ///
 /// | error | meaning |
 /// |---|---|
 /// | [`io::ErrorKind::StorageFull`] | there is no room for what has to be put back |
 /// | [`io::ErrorKind::ResourceBusy`] | a journal is open |
-/// | [`io::ErrorKind::InvalidData`], each time | the header of a journal is damaged, or of another version; that journal stays |
-/// | [`io::ErrorKind::InvalidData`], once | a synced frame before valid ones is damaged, or a block is unreadable; all else was restored |
+/// | [`io::ErrorKind::InvalidData`] | the header of a journal is damaged, or of another version; that journal stays |
 ///
-/// Damage to the last frame cannot be told from a torn write.
-pub async fn recover<E: Env>(env: &E, data: &Path, mutant: Option<Mutant>) -> io::Result<Replayed> {
-    recover_some(env, data, (mutant, WINDOW_BYTES_MAX), |_| true).await?.report(env, data).await
-}
-
-/// The same for the journals whose name is `chosen`, with about `window_bytes` of frames in memory at a time.
-pub(crate) async fn recover_some<E: Env>(
+/// If a synced frame before valid ones is damaged, or a block is unreadable, all else is restored, and the outcome names the
+/// journal until [`acknowledge_loss`]. Damage to the last frame cannot be told from a torn write.
+pub(crate) async fn recover<E: Env>(
     env: &E,
     data: &Path,
-    (mutant, window_bytes): (Option<Mutant>, usize),
+    window_bytes: usize,
     chosen: impl Fn(&str) -> bool,
 ) -> io::Result<Outcome> {
     let dir = data.join(DIR);
@@ -119,11 +99,11 @@ pub(crate) async fn recover_some<E: Env>(
         let mut is_damaged = own.iter().any(|file| file.name.ends_with(LOST));
         if let Some(header) = own.iter().find(|file| file.name == name) {
             outcome.has_crashed = true;
-            let journal = Unreplayed { env, data, header, files: &own, mutant, window_bytes };
+            let journal = Unreplayed { env, data, header, files: &own, window_bytes };
             is_damaged |= Box::pin(journal.recover(&mut outcome.replayed)).await?;
         }
         outcome.damaged.extend(is_damaged.then(|| name.to_owned()));
-        if !matches!(armed(mutant), Some(Mutant::ReplayTwice | Mutant::ReviveJournal)) {
+        if !matches!(active(), Some(Mutant::ReplayTwice | Mutant::ReviveJournal)) {
             for part in own.iter().filter(|file| file.name != name && !file.name.ends_with(LOST)) {
                 env.remove_if_there(&dir.join(&part.name)).await?;
             }
@@ -146,14 +126,13 @@ struct Unreplayed<'a, E: Env> {
     data: &'a Path,
     header: &'a Entry,
     files: &'a [&'a Entry],
-    mutant: Option<Mutant>,
     window_bytes: usize,
 }
 
 impl<E: Env> Unreplayed<'_, E> {
     /// Replays it and removes its header, durably. Returns whether it was damaged.
     async fn recover(&self, total: &mut Replayed) -> io::Result<bool> {
-        let Unreplayed { env, data, mutant, window_bytes, .. } = *self;
+        let Unreplayed { env, data, window_bytes, .. } = *self;
         let dir = data.join(DIR);
         let path = dir.join(&self.header.name);
         let file = Rc::new(self.lock(&path).await?);
@@ -167,7 +146,7 @@ impl<E: Env> Unreplayed<'_, E> {
                 let prefix = kind.prefix(&self.header.name);
                 let parts = self.files.iter().filter(|file| file.name.starts_with(&prefix));
                 let parts = Vec::from_iter(parts.map(|part| (dir.join(&part.name), part.len)));
-                let found = scan::parts(env, header, kind, &parts, mutant).await?;
+                let found = scan::parts(env, header, kind, &parts).await?;
                 // A power cut takes any of the buffered frames.
                 if kind == Kind::Synced && !is_active(StoreMutant::DamageAsTorn) {
                     missing = found.missing_from(header.live_from[kind as usize]);
@@ -200,7 +179,7 @@ impl<E: Env> Unreplayed<'_, E> {
             // See the checkpointer: the killed process may have left direct writes in the device's cache.
             file.sync_first().await.map_err(io::Error::other)?;
         }
-        if armed(mutant) != Some(Mutant::ReviveJournal) {
+        if !is_active(Mutant::ReviveJournal) {
             env.remove(&path).await?;
             env.sync_dir(&dir).await?;
         }

@@ -22,7 +22,7 @@ use crate::histogram::Histogram;
 use crate::ids::Offset;
 use crate::iosched::{Completion, Io};
 use crate::meter::Meter;
-use crate::mutants::{Mutant, StoreMutant, armed, is_active};
+use crate::mutants::{Mutant, StoreMutant, is_active};
 use crate::prefetch;
 use crate::progress::Mark;
 use crate::usage::Usage;
@@ -151,10 +151,6 @@ impl<E: Env> Wal<E> {
         self.wanted.close();
         self.notify();
         self.tasks.close().await;
-    }
-
-    pub fn has(&self, mutant: Mutant) -> bool {
-        armed(self.limits.mutant) == Some(mutant)
     }
 
     pub fn notify(&self) {
@@ -308,7 +304,7 @@ impl<E: Env> Wal<E> {
             }
             let Some(mut frame) = self.frames.borrow_mut().waiting.pop_front() else { break };
             assert_eq!(frame.number, number, "frames are written in order");
-            if self.has(Mutant::AnswerEarly)
+            if is_active(Mutant::AnswerEarly)
                 || is_active(StoreMutant::AnswerUnbuffered) && !frame.is_synced
             {
                 self.tell_logs(&frame);
@@ -345,7 +341,7 @@ impl<E: Env> Wal<E> {
         bytes[frame.used..len].fill(0);
         head.seal(bytes);
         let (bytes, used) = (frame.memory.slice(len), frame.used as u64);
-        let write = async || match frame.is_synced && !self.has(Mutant::SkipSync) {
+        let write = async || match frame.is_synced && !is_active(Mutant::SkipSync) {
             true => {
                 let _metered = self.meter.begin(Io::Frame, Completion::of_blocks(0..used));
                 file.write_synced(bytes.clone(), pos).await.map(drop)

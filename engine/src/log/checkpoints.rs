@@ -11,6 +11,7 @@ use crate::checkpoint::Checkpoint;
 use crate::disk::BLOCK_BYTES;
 use crate::env::{Env, Queue, Trouble};
 use crate::ids::Offset;
+use crate::mutants::is_active;
 use crate::producers::Producers;
 use crate::wait::Turn;
 
@@ -165,7 +166,7 @@ impl<E: Env> Inner<E> {
             let snapshot = self.snapshot(&state, before.sequence + 1);
             (snapshot, state.watches.synced.clone(), state.progress.appended().value())
         };
-        if !self.shared.bounds.has(Mutant::CheckpointEarly) {
+        if !is_active(Mutant::CheckpointEarly) {
             // The segments that a checkpoint covers may be removed, so none may have a write left.
             self.write_out_unless_full().await?;
             let gone = |_| io::Error::other("the log was truncated before its checkpoint");
@@ -223,7 +224,7 @@ impl<E: Env> Inner<E> {
     pub(super) fn snapshot(&self, state: &State<E>, sequence: u64) -> Checkpoint {
         let active = state.active();
         let mut producers = state.producers.snapshot();
-        if self.shared.bounds.has(Mutant::ForgetOpen) {
+        if is_active(Mutant::ForgetOpen) {
             producers.producers.iter_mut().for_each(|producer| producer.transaction = None);
         }
         Checkpoint {

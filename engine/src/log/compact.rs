@@ -23,6 +23,7 @@ use crate::config::LogConfig;
 use crate::env::{Env, File, Trouble};
 use crate::ids::{Offset, ProducerId};
 use crate::log::walk::Access;
+use crate::mutants::is_active;
 use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
 
@@ -247,9 +248,7 @@ impl<E: Env> Inner<E> {
             let all = &state.segments;
             let mut count = all.iter().take_while(|segment| segment.finished.get()).count();
             let mut ends: Vec<Offset> = all.iter().skip(1).map(|next| next.base).collect();
-            if self.shared.bounds.has(Mutant::CleanActive)
-                && state.progress.written() > Offset::ZERO
-            {
+            if is_active(Mutant::CleanActive) && state.progress.written() > Offset::ZERO {
                 count += usize::from(count + 1 == all.len());
                 ends.push(state.progress.written());
             }
@@ -376,15 +375,14 @@ impl<E: Env> Round<'_, E> {
         let needed = KeyMap::bytes_for(dirty.to.since(dirty.from));
         let mut map = KeyMap::new(cleaner.dedupe_bytes.min(needed), secret, dirty.from);
         let (aborts, none) = (Arc::new(aborts), Arc::default());
-        let known =
-            if self.log.shared.bounds.has(Mutant::CleanForAborted) { &none } else { &aborts };
+        let known = if is_active(Mutant::CleanForAborted) { &none } else { &aborts };
         let written = self.fill(&mut map, known, dirty, &mut cleaner.scratch).await?;
-        if self.log.shared.bounds.has(Mutant::CleanUnknown) {
+        if is_active(Mutant::CleanUnknown) {
             map.knows(dirty.to);
         }
         (self.done.keys, self.done.cleaned) = (map.len(), map.known_to());
         let map = Arc::new(map);
-        let hasty = self.log.shared.bounds.has(Mutant::RemoveMarksEarly);
+        let hasty = is_active(Mutant::RemoveMarksEarly);
         let retention = self.config.delete_retention_ms;
         let producers = self.producers(map.known_to(), &written, &aborts);
         let mut filter = Filter::new(&map, &aborts, self.log.env.wall(), retention, producers)
@@ -392,7 +390,7 @@ impl<E: Env> Round<'_, E> {
             .holding(self.tombstones_held)
             .keeping_markers(dirty.dirty_bytes == 0)
             .hasty(hasty)
-            .blind(self.log.shared.bounds.has(Mutant::RemoveMarkersEarly));
+            .blind(is_active(Mutant::RemoveMarkersEarly));
         let segment_bytes = self.config.segment_bytes.min(SEGMENT_BYTES_MAX);
         let admitted = self.log.admit_holes_below(map.known_to()).await;
         admitted.map_err(|error| self.log.why_no_checkpoint(error))?;

@@ -5,6 +5,7 @@
 use super::{Inner, Log, Mutant};
 use crate::env::Env;
 use crate::ids::Offset;
+use crate::mutants::is_active;
 
 /// Most offsets that two batches can have between them: a segment spans no more, and its last batch
 /// stays.
@@ -67,7 +68,7 @@ impl<E: Env> Inner<E> {
         let turn = self.checkpoint_turns.take().await;
         self.ensure_room_for_checkpoints().await?;
         let before = self.state.borrow().holes;
-        if !self.shared.bounds.has(Mutant::ForgetHoles) {
+        if !is_active(Mutant::ForgetHoles) {
             self.state.borrow_mut().holes.below = before.below.max(below);
         }
         // Recovery takes a hole that no checkpoint allows for damage.

@@ -10,6 +10,7 @@ use super::{Inner, Mutant, ReadError};
 use crate::disk::BLOCK_BYTES;
 use crate::env::{Env, File, Open, Queue, Trouble};
 use crate::ids::Offset;
+use crate::mutants::is_active;
 use crate::segment::index::{INTERVAL_BYTES_MAX, Index, Saved, Summary};
 use crate::segment::markers::Ended;
 use crate::segment::offset_gaps::{KnownGaps, OffsetGaps};
@@ -234,7 +235,7 @@ impl<E: Env> Inner<E> {
         }
         let len = usize::try_from(file.size().await.ok()?).ok()?;
         let bytes = file.read_at(0, len).await.ok()?;
-        let trust = self.shared.bounds.has(Mutant::TrustIndex);
+        let trust = is_active(Mutant::TrustIndex);
         Index::load_blocks(&bytes, segment.base, segment.size.get(), self.interval(), trust)
     }
 

@@ -1,6 +1,6 @@
 //! Opening a log, after a clean shutdown or a crash.
 //!
-//! The journal has already been replayed ([`crate::journal::recover`]). Only the data after the
+//! The journal has already been replayed ([`crate::Store::replay`]). Only the data after the
 //! last checkpoint is scanned. Three things can end the scan:
 //!
 //! * **The end** of the last segment, or the zeros that a direct write has left behind it.
@@ -181,7 +181,7 @@ impl<E: Env> Log<E> {
         shared: &Shared<E>,
         expected: Expected,
     ) -> Result<(Log<E>, Recovered), OpenError> {
-        let expected = Some(expected).filter(|_| !shared.bounds.has(Mutant::TakeGoneForNew));
+        let expected = Some(expected).filter(|_| !is_active(Mutant::TakeGoneForNew));
         Log::open_or_create(env, dir, identity, config, shared, expected).await
     }
 
@@ -245,7 +245,7 @@ impl<E: Env> Log<E> {
         }
         let (damage, mut marked_start) = (Damage::of(&entries), marked_start(&entries));
         scan.find_segments(entries).await?;
-        let verifies = expected.is_some() && !shared.bounds.has(Mutant::IgnoreLostFiles);
+        let verifies = expected.is_some() && !is_active(Mutant::IgnoreLostFiles);
         if verifies {
             let files =
                 scan.segments.iter().map(|it| SegmentFile { base: it.base, len: it.size.get() });
@@ -479,12 +479,12 @@ impl<'a, E: Env> Scan<'a, E> {
     ) -> Result<(), OpenError> {
         let last = self.segments.back().expect("there is an active segment").base;
         let known = checkpoint.is_some_and(|c| Offset::new(c.segment) == last);
-        let cut = self.was_cut && !self.bounds.has(Mutant::ForgetCut);
+        let cut = self.was_cut && !is_active(Mutant::ForgetCut);
         let known = known && !self.begun && !cut;
         let active = self.segments.back().expect("there is an active segment");
         let file = if cut { Some(active.file(self.env, self.dir).await?) } else { None };
         let mut all = Vec::from_iter(file.as_deref().map(Unsynced::File));
-        if (suspect || !known) && !self.bounds.has(Mutant::ForgetDirSync) {
+        if (suspect || !known) && !is_active(Mutant::ForgetDirSync) {
             // Without a checkpoint, the crash may have come before the topic's and the log's directories were durable.
             let levels = if checkpoint.is_none() { 3 } else { 1 };
             let dirs = self.dir.ancestors().take(levels).filter(|it| !it.as_os_str().is_empty());
@@ -533,7 +533,7 @@ impl<'a, E: Env> Scan<'a, E> {
         // Both were valid when they were written, and the checkpoint has a checksum.
         self.epochs = Epochs::restore(&c.epochs).unwrap_or_default();
         match Producers::restore(&c.producers, self.config.producer_limits()) {
-            Ok(_) if self.bounds.has(Mutant::ForgetProducers) => {}
+            Ok(_) if is_active(Mutant::ForgetProducers) => {}
             Ok(producers) => self.producers = producers.after(&c.epochs),
             Err(error) => tracing::error!(dir = %self.dir.display(), %error,
                 "a checkpoint's producers and open transactions are lost"),
@@ -655,7 +655,7 @@ impl<'a, E: Env> Scan<'a, E> {
         if let Err(error) = self.epochs.assign(batch.leader_epoch(), batch.base_offset()) {
             tracing::warn!(dir = %self.dir.display(), %error, "an epoch is not remembered");
         }
-        if !self.bounds.has(Mutant::ForgetProducers) {
+        if !is_active(Mutant::ForgetProducers) {
             self.producers.update(batch, self.env.wall());
         }
         segment.begin_time(batch.max_timestamp(), self.env.wall());
@@ -694,7 +694,7 @@ impl<'a, E: Env> Scan<'a, E> {
         };
         let (case, action) = cases::decide(observed);
         self.recovered.case = Some(case);
-        let cuts = self.bounds.has(Mutant::CutDamage);
+        let cuts = is_active(Mutant::CutDamage);
         match action {
             // If a crash undoes this, the next opening finds the same zeros.
             Action::Trim => Ok(file.resize(self.pos).await?),
@@ -725,7 +725,7 @@ impl<'a, E: Env> Scan<'a, E> {
     }
 
     async fn cut(&mut self, segment: &Segment<E>, file: &Rc<E::File>) -> io::Result<()> {
-        if !self.bounds.has(Mutant::KeepCutBytes) {
+        if !is_active(Mutant::KeepCutBytes) {
             self.announce_cut().await?;
             file.resize(self.pos).await?;
             file.sync().await?;

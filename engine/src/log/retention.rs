@@ -16,6 +16,7 @@ use crate::config::LogConfig;
 use crate::disk::BLOCK_BYTES;
 use crate::env::Env;
 use crate::ids::Offset;
+use crate::mutants::is_active;
 use crate::segment::{Segment, index_path, log_path};
 use crate::time::Timestamp;
 
@@ -145,7 +146,7 @@ impl<E: Env> Log<E> {
     pub async fn maintain(&self) -> Result<(), ReadError> {
         let Some(_pass) = self.0.gate.enter().filter(|_| self.is_open()) else { return Ok(()) };
         let now = self.0.env.wall_for_ages();
-        if self.0.shared.bounds.has(Mutant::ExpireOpen) {
+        if is_active(Mutant::ExpireOpen) {
             self.0.state.borrow_mut().producers.forget_open();
         }
         let expire = || self.0.state.borrow_mut().producers.expire(now, EXPIRED_PER_TURN_MAX);
@@ -308,7 +309,7 @@ impl<E: Env> Inner<E> {
     async fn move_start(&self, to: Offset) -> io::Result<()> {
         // All of it in one turn: a truncation must not meet a file that is half gone.
         let turn = self.turn_unless_full().await?;
-        if self.shared.bounds.has(Mutant::RemoveEarly) {
+        if is_active(Mutant::RemoveEarly) {
             self.remove_below(to).await?;
         }
         self.advance_start(&turn, to);

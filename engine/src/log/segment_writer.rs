@@ -15,6 +15,7 @@ use crate::disk::blocks_added;
 use crate::env::{BLOCK_ALIGN, Env, File, Open, Trouble, is_unreadable};
 use crate::ids::Offset;
 use crate::iosched::{Completion, Io};
+use crate::mutants::is_active;
 use crate::progress::Progress;
 use crate::segment::output::Output;
 use crate::segment::tail::Write;
@@ -165,7 +166,7 @@ impl<E: Env> Inner<E> {
             let state = &mut *self.state.borrow_mut();
             self.request(state, state.progress.stored().plus(len));
         }
-        if self.shared.bounds.has(Mutant::AnswerUnwritten) {
+        if is_active(Mutant::AnswerUnwritten) {
             self.on_stored(0, end);
         }
         if range.end >= self.shared.bounds.direct_segment_bytes_min && output.bypass_cache() {

@@ -32,6 +32,7 @@ use std::rc::Rc;
 use super::{Inner, Mutant, Status};
 use crate::env::{Entry, Env, Queue, patiently};
 use crate::ids::Offset;
+use crate::mutants::is_active;
 use crate::segment::{Anew, Segment, Stage, index_path, log_path, parse_log_name};
 
 impl<E: Env> Inner<E> {
@@ -79,7 +80,7 @@ impl<E: Env> Inner<E> {
         let files: Vec<_> = files.collect();
         let stage = match files.len() {
             1 => Stage::Swap,
-            _ if self.shared.bounds.has(Mutant::SplitUnannounced) => Stage::Cleaned,
+            _ if is_active(Mutant::SplitUnannounced) => Stage::Cleaned,
             _ => Stage::Split,
         };
         let first = Anew { stage, end, ..files[0] };
@@ -142,7 +143,7 @@ impl<E: Env> Inner<E> {
             self.sync_names().await?;
             self.insist(async || self.rename(first, files[0]).await).await?;
             self.sync_names().await?;
-        } else if self.shared.bounds.has(Mutant::SwapForwards) {
+        } else if is_active(Mutant::SwapForwards) {
             return self.take_place_forwards(old, first).await;
         }
         for &file in files {

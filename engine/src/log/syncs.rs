@@ -226,7 +226,7 @@ async fn sync<E: Env>(log: Rc<Inner<E>>, _counted: Rc<()>) {
         let joined = working.take().filter(|_| is_in_round);
         // Before the permit: a writer may wait for a descriptor that a waiting log holds.
         let mut mark = log.mark();
-        if log.shared.bounds.has(Mutant::FlushUnwritten) {
+        if is_active(Mutant::FlushUnwritten) {
             drop(log.write_out());
         } else if is_in_round {
             let joined = joined.unwrap_or_else(|| log.shared.rounds.work());
@@ -246,11 +246,11 @@ async fn sync<E: Env>(log: Rc<Inner<E>>, _counted: Rc<()>) {
         if log.state.borrow().progress.stored() >= log.mark().position {
             mark = log.mark();
         }
-        let skips = log.shared.bounds.has(Mutant::SkipSync);
+        let skips = is_active(Mutant::SkipSync);
         let begun = log.env.now();
         let flushed = if skips { Ok(Vec::new()) } else { log.flush_segments(mark, permit).await };
         let finished = match flushed {
-            Err(_) if log.shared.bounds.has(Mutant::IgnoreFailedSync) => Vec::new(),
+            Err(_) if is_active(Mutant::IgnoreFailedSync) => Vec::new(),
             Err(error) => {
                 log.state.borrow_mut().end_sync();
                 return log.fail("syncing", &error);

@@ -16,6 +16,7 @@ use super::{Admission, AppendError, Appended, Chunk, Inner, Log, Mutant, ReadErr
 use crate::batch::{Checked, Marker, batches};
 use crate::env::Env;
 use crate::ids::{LeaderEpoch, Offset, ProducerId};
+use crate::mutants::is_active;
 use crate::producers::transactions::{Ending, MarkerVerdict};
 use crate::segment::markers::{Ended, MARKERS_MAX};
 
@@ -80,7 +81,7 @@ impl<E: Env> Log<E> {
             return Ok(Some(Vec::new()));
         }
         let (mut aborted, open) = decide(chunk);
-        if !open.is_empty() && !self.0.shared.bounds.has(Mutant::ForgetAborted) {
+        if !open.is_empty() && !is_active(Mutant::ForgetAborted) {
             // A follower may know of a high watermark beyond its log end.
             let _ = self.written().reach(high_watermark.value()).await;
             let ends = self.0.ends_of(open.keys().copied().collect(), chunk.next).await;

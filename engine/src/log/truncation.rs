@@ -289,14 +289,14 @@ impl<E: Env> Inner<E> {
     /// The producers of the log as far as `end`.
     async fn producers_at(&self, end: Offset) -> Result<Producers, ReadError> {
         let mut producers = self.state.borrow().producers.clone();
-        if self.shared.bounds.has(Mutant::KeepCutProducers) {
+        if is_active(Mutant::KeepCutProducers) {
             return Ok(producers);
         }
         let mut producers = match producers.truncate_to(end) {
             Truncated::Exact => producers,
             Truncated::Replay => self.replay_producers(end).await?,
         };
-        if self.shared.bounds.has(Mutant::KeepCutMarkers) {
+        if is_active(Mutant::KeepCutMarkers) {
             producers.forget_open();
         }
         Ok(producers)
@@ -311,7 +311,7 @@ impl<E: Env> Inner<E> {
     ) -> Result<(), TruncateError> {
         let producers = self.producers_at(cut.end).await?;
         let mut epochs = self.state.borrow().epochs.clone();
-        if !self.shared.bounds.has(Mutant::KeepCutEpochs) {
+        if !is_active(Mutant::KeepCutEpochs) {
             epochs.truncate_to(cut.end);
         }
         let (base, pos, end) = (cut.segment.base, cut.pos, cut.end);
@@ -330,7 +330,7 @@ impl<E: Env> Inner<E> {
             producers: producers.snapshot(),
             ..now
         };
-        if !self.shared.bounds.has(Mutant::CheckpointBeyondCut) {
+        if !is_active(Mutant::CheckpointBeyondCut) {
             self.store_both(turn, then).await?;
         }
         let kept = Segment::new(base, pos);
@@ -352,7 +352,7 @@ impl<E: Env> Inner<E> {
             // The oldest of them is the one that is cut.
             self.remove_from_the_end(&gone[1..], copy).await?;
             file.resize(pos).await?;
-            if !self.shared.bounds.has(Mutant::CutUnsynced) {
+            if !is_active(Mutant::CutUnsynced) {
                 file.sync().await?;
             }
             Ok(())
@@ -466,7 +466,7 @@ impl<E: Env> Inner<E> {
         gone: &[Rc<Segment<E>>],
         copy: Option<&CutCopy>,
     ) -> io::Result<()> {
-        let forwards = self.shared.bounds.has(Mutant::CutForwards);
+        let forwards = is_active(Mutant::CutForwards);
         for at in 0..gone.len() {
             self.ensure_works()?;
             let segment = &gone[if forwards { at } else { gone.len() - 1 - at }];

@@ -127,7 +127,7 @@ impl<E: Env> Inner<E> {
             return self.walk_in_steps(segment, 0, segment.base, access).await;
         };
         let mut walk = self.walk_in_steps(segment, pos.into(), at, access).await?;
-        if self.shared.bounds.has(Mutant::TrustIndex) {
+        if is_active(Mutant::TrustIndex) {
             return Ok(walk);
         }
         // The caller may not want a long batch. If it does, it checks it.

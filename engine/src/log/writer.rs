@@ -21,6 +21,7 @@ use crate::env::{Env, Queue, Trouble, Unsynced, patiently};
 use crate::epochs::TooManyEpochs;
 use crate::ids::Offset;
 use crate::journal::{At, Kind};
+use crate::mutants::is_active;
 use crate::progress::Position;
 use crate::segment::index::Index;
 use crate::segment::markers::Ended;
@@ -158,7 +159,7 @@ impl<E: Env> Inner<E> {
                 }
             }
             None => {
-                let is_overtaken = self.shared.bounds.has(Mutant::JournalOvertakesBulk);
+                let is_overtaken = is_active(Mutant::JournalOvertakesBulk);
                 state.progress.on_bypassed(if is_overtaken { Offset::MAX } else { base });
                 if needs_sync {
                     self.hold_bulk(state, len);
@@ -260,7 +261,7 @@ impl<E: Env> Inner<E> {
 
     /// Makes the names in the log's directory durable; waits likewise.
     pub(super) async fn sync_names(&self) -> io::Result<()> {
-        if self.shared.bounds.has(Mutant::ForgetDirSync) {
+        if is_active(Mutant::ForgetDirSync) {
             return Ok(());
         }
         self.patiently(async || self.journal().sync(&[Unsynced::Dir(&self.dir)]).await).await
@@ -274,7 +275,7 @@ impl<E: Env> Inner<E> {
         let once = async || match what().await {
             Err(error) if Trouble::of(&error) == Trouble::Descriptors => {
                 self.ensure_works()?;
-                let blamed = self.shared.bounds.has(Mutant::BlameDevice);
+                let blamed = is_active(Mutant::BlameDevice);
                 Err(if blamed { io::Error::other(error) } else { error })
             }
             done => done,

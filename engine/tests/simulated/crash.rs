@@ -115,8 +115,8 @@ fn check_segments(world: &World) -> Kept {
 }
 
 /// All cuts of one seed.
-fn crash_everywhere(seed: u64, mutant: Option<Mutant>) -> Kept<u64> {
-    crash_each(seed, &|seed| World::new(seed, mutant))
+fn crash_everywhere(seed: u64) -> Kept<u64> {
+    crash_each(seed, &|seed| World::new(seed))
 }
 
 fn crash_each(seed: u64, make: Make<'_>) -> Kept<u64> {
@@ -142,7 +142,7 @@ fn each_seed<T: Send>(count: u64, run: impl Fn(u64) -> Kept<T> + Sync) -> Vec<T>
 
 #[test]
 fn every_crash_leaves_what_was_promised() {
-    let runs = each_seed(150, |seed| Ok((crash_everywhere(seed, None)?, workload::CASES.take())));
+    let runs = each_seed(150, |seed| Ok((crash_everywhere(seed)?, workload::CASES.take())));
     if seeds::are_default() {
         let cuts: u64 = runs.iter().map(|(cuts, _)| cuts).sum();
         assert!(cuts > 150 * 10, "{cuts} boundaries: the lives are too short");
@@ -154,29 +154,29 @@ fn every_crash_leaves_what_was_promised() {
 
 #[test]
 fn every_crash_of_a_store_with_deferred_writes_leaves_what_was_promised() {
-    each_seed(100, |seed| crash_each(seed, &|seed| World::deferring(seed, None)));
+    each_seed(100, |seed| crash_each(seed, &|seed| World::deferring(seed)));
 }
 
 #[test]
 fn every_crash_of_a_log_that_changes_its_route_leaves_what_was_promised() {
-    each_seed(150, |seed| crash_each(seed, &|seed| World::rerouting(seed, None)));
+    each_seed(150, |seed| crash_each(seed, &|seed| World::rerouting(seed)));
 }
 
 /// A batch bypasses the journal and loses its last sector. The journal replays the next batch into
 /// that sector, which then no longer reads as zeros. Recovery once took that for damage.
 #[test]
 fn a_torn_batch_before_a_replayed_one_is_cut() {
-    crash_everywhere(205, None).unwrap();
+    crash_everywhere(205).unwrap();
 }
 
 #[test]
 fn every_crash_of_a_compacted_log_leaves_what_was_promised() {
     let cuts: u64 =
-        each_seed(40, |seed| crash_each(seed, &|seed| World::compacting(seed, None))).iter().sum();
+        each_seed(40, |seed| crash_each(seed, &|seed| World::compacting(seed))).iter().sum();
     assert!(!seeds::are_default() || cuts > 40 * 20, "{cuts} boundaries: the lives are too short");
 }
 
 #[test]
 fn every_crash_of_a_split_leaves_what_was_promised() {
-    each_seed(30, |seed| crash_each(seed, &|seed| World::splitting(seed, None)));
+    each_seed(30, |seed| crash_each(seed, &|seed| World::splitting(seed)));
 }

@@ -81,9 +81,7 @@ fn a_power_cut_takes_no_log_and_no_checkpoint_that_was_promised() {
 
 #[test]
 fn mutants_are_caught() {
-    seeds::catch(StoreMutant::JoinBegunFlush, |seed, mutant| {
-        mutants::with(mutant, || cut_amid_a_crowd(seed))
-    });
+    seeds::catch(StoreMutant::JoinBegunFlush, cut_amid_a_crowd);
 }
 
 #[test]

@@ -235,8 +235,8 @@ fn a_page_that_comes_from_the_device_again_is_checked_again() {
 
 #[test]
 fn mutants_are_caught() {
-    let run = |seed, mutant| engine::mutants::with(mutant, || span_after_a_reload(seed));
+    let run = |seed| span_after_a_reload(seed);
     seeds::catch(StoreMutant::TrustReloaded, run);
-    let run = |seed, mutant| engine::mutants::with(mutant, || read_during_a_splice(seed));
+    let run = |seed| read_during_a_splice(seed);
     seeds::catch(StoreMutant::TrustReplaced, run);
 }

@@ -111,7 +111,6 @@ impl World {
             batch_bytes_max: random.between(500, 100_000) as usize,
             waiting_bytes_max: 20_000,
             linger: Duration::from_micros(random.below(3) * 500),
-            mutant: None,
         };
         options.cache_bytes = random.below(200_000) as usize;
         if random.chance(1, 3) {

@@ -167,7 +167,7 @@ fn any_damage_is_found_and_repaired() {
 fn mutants_are_caught() {
     use StoreMutant::{TrustEpochs, TrustOffsets, UnreadableIsNoDamage};
     for mutant in [TrustEpochs, TrustOffsets, UnreadableIsNoDamage] {
-        seeds::catch(mutant, |seed, mutant| mutants::with(mutant, || run(seed)));
+        seeds::catch(mutant, run);
     }
 }
 

@@ -114,11 +114,9 @@ fn a_marker_hides_no_later_record() {
 #[test]
 fn mutants_are_caught() {
     for mutant in [StoreMutant::StartUnsynced, StoreMutant::JoinBegunFlush] {
-        seeds::catch(mutant, |seed, mutant| mutants::with(mutant, || cut_amid_deletions(seed)));
+        seeds::catch(mutant, cut_amid_deletions);
     }
-    seeds::catch(StoreMutant::KeepStartMarker, |seed, mutant| {
-        mutants::with(mutant, || restart_below_marker(seed))
-    });
+    seeds::catch(StoreMutant::KeepStartMarker, restart_below_marker);
 }
 
 #[test]

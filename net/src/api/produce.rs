@@ -23,7 +23,7 @@ use coordinator::transaction::request::Producer;
 use engine::batch::Header;
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 use engine::log::TransferMutant;
-use engine::mutants::{armed, is_active};
+use engine::mutants::is_active;
 use engine::time::Instant;
 use replication::mutant::Mutant;
 use replication::{Acks, Ticket};
@@ -486,7 +486,7 @@ impl<E: NetEnv> Produce<E> {
             }
         }
         let image = shard.image();
-        if armed(shard.options().broker.replication.mutant) != Some(Mutant::RefusalsForgotten) {
+        if !is_active(Mutant::RefusalsForgotten) {
             self.share_refusals(&mut refusals.borrow_mut());
         }
         // Quick refusals would make an outage look fast. They count as errors.

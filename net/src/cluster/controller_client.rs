@@ -11,7 +11,7 @@ use coordinator::quorum::Mutant;
 use coordinator::quorum::since::{News, Since};
 use coordinator::runtime::Answer;
 use engine::ids::{BrokerId, Offset};
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::time::Instant;
 use engine::wait::Watch;
 use futures_lite::future;
@@ -66,7 +66,6 @@ pub struct Controllers<E: NetEnv> {
     freshest: Cell<Option<usize>>,
     /// The controllers whose configured address is the only one that counts.
     pub(super) pinned: BTreeSet<BrokerId>,
-    pub(super) mutant: Option<Mutant>,
 }
 
 /// Why a request has no known result.
@@ -108,7 +107,6 @@ impl<E: NetEnv> Controllers<E> {
             committed: Watch::new(0),
             freshest: Cell::new(None),
             pinned: BTreeSet::new(),
-            mutant: None,
         }
     }
 
@@ -207,7 +205,7 @@ impl<E: NetEnv> Controllers<E> {
     /// request that waits may have taken effect, and must not be sent twice.
     async fn suspect<T>(&self, at: usize) -> T {
         self.env.sleep_until(self.env.now().after(SUSPECT_AFTER)).await;
-        if armed(self.mutant) != Some(Mutant::WaitForSilent) {
+        if !is_active(Mutant::WaitForSilent) {
             self.skip(at);
         }
         future::pending().await
@@ -227,7 +225,7 @@ impl<E: NetEnv> Controllers<E> {
         loop {
             self.env.sleep_until(self.env.now().after(SUSPECT_AFTER)).await;
             if let Some(other) = self.freshest.take().filter(|&freshest| freshest != source)
-                && armed(self.mutant) != Some(Mutant::FollowLagging)
+                && !is_active(Mutant::FollowLagging)
             {
                 return other;
             }

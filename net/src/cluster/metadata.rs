@@ -91,7 +91,7 @@ impl<E: NetEnv> ControllerAccess<E> {
         let others = quorum.map(|quorum| {
             let mut others =
                 Controllers::new(env, connector.clone(), options.me, quorum.voters.clone());
-            others.mutant = options.broker.quorum_mutant;
+
             if listeners::has_several_for_controllers(&options.broker) {
                 others.pinned = quorum.voters.iter().map(|(id, _)| *id).collect();
             }
@@ -259,7 +259,6 @@ fn voter_options(
         election_timeout,
         heartbeat: election_timeout / 5,
         snapshot_bytes,
-        mutant: options.broker.quorum_mutant,
     }
 }
 

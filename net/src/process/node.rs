@@ -11,7 +11,7 @@ use coordinator::metadata::Metadata;
 use coordinator::quorum::Refusal;
 use engine::env::{Queue, Trouble};
 use engine::log::Mutant;
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::wait::Watch;
 use engine::{StoreError, journal};
 use futures_lite::future;
@@ -243,21 +243,11 @@ pub async fn run_shard<E: NetEnv>(
     Ok(())
 }
 
-/// Restores the log data of all shards that a crash has lost. A broker's shards share this work instead.
-pub async fn recover<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
-    let (stores, mutant) = (&shard.stores, shard.options().journal.mutant);
-    for (at, _) in stores.working() {
-        let replayed = journal::recover(shard.env(), &stores.dirs.all[at].path, mutant).await;
-        on_replayed(shard, at, replayed)?;
-    }
-    Ok(())
-}
-
 /// Replays this shard's share of the journals, in all directories at once, and tells shard 0.
 async fn replay<E: NetEnv>(shard: &Shard<E>) -> Result<(), NodeError> {
     let stores = &shard.stores;
     let each = stores.working().map(|(at, store)| async move {
-        if at > 0 && armed(shard.options().journal.mutant) == Some(Mutant::ReplayOtherDevice) {
+        if at > 0 && is_active(Mutant::ReplayOtherDevice) {
             let own = stores.dirs.all[at].path.join(journal::DIR).join(shard.index.to_string());
             let _ = shard.env().remove(&own).await;
         }

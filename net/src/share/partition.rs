@@ -271,12 +271,11 @@ pub(super) async fn on_opened<E: NetEnv>(
     state_epoch: i64,
     stored: Option<Snapshot>,
 ) {
-    let mutant = shard.options().broker.groups.share.mutant;
     let window = match stored {
-        Some(snapshot) => Window::open(state_epoch, &snapshot, mutant),
+        Some(snapshot) => Window::open(state_epoch, &snapshot),
         None => match share.first_start(&shard).await {
             Ok(start) => {
-                let mut window = Window::open(state_epoch, &Snapshot::at(start.value()), mutant);
+                let mut window = Window::open(state_epoch, &Snapshot::at(start.value()));
                 // The next leader would find another "latest" offset.
                 window.revalidate();
                 window

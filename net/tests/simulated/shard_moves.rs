@@ -279,14 +279,14 @@ fn clients_see_no_error_no_reordering_and_no_rebalance() {
 
 #[test]
 fn mutants_are_caught() {
-    let run = |seed, mutant| {
-        engine::mutants::with(mutant, || run(seed));
+    let run = |seed| {
+        run(seed);
         Ok::<(), String>(())
     };
     let how = seeds::catch(TransferMutant::LeaseStaysBehind, run);
     assert!(how.contains("InOrderAndWithoutError"), "{how}");
-    let how = seeds::catch(TransferMutant::ScansHoldWrites, |seed, mutant| {
-        engine::mutants::with(mutant, || beside_slow_reads(seed));
+    let how = seeds::catch(TransferMutant::ScansHoldWrites, |seed| {
+        beside_slow_reads(seed);
         Ok::<(), String>(())
     });
     assert!(how.contains("WritesWaitForOneFlush"), "{how}");

@@ -42,6 +42,7 @@ mod unclean;
 use std::fmt::Debug;
 
 use engine::env::sim::seeds;
+use engine::mutants::is_active;
 pub use parts::*;
 use surroundings::Surroundings;
 use world::{World, run, run_world};
@@ -111,9 +112,7 @@ fn link_and_share_mutants_are_caught() {
     use coordinator::link::GroupMutant::*;
     use net::broker::admission::share_session::ShareMutant::RotatesByEpoch;
     fn catch<M: Copy + Debug + 'static>(mutant: M, invariant: &str) {
-        let run =
-            |seed, mutant| engine::mutants::with(mutant, || run(seed, with_link_and_shares()));
-        let how = seeds::catch(mutant, run);
+        let how = seeds::catch(mutant, |seed| run(seed, with_link_and_shares()));
         assert!(how.starts_with(invariant), "{how}");
     }
     catch(HistoryEndsCopying, "GroupsSettle");
@@ -166,10 +165,8 @@ fn tier_mutants_are_caught() {
     ];
     for (mutant, invariant) in all.into_iter().filter(|it| format!("{:?}", it.0).contains(&wanted))
     {
-        let run = |seed, mutant: Option<_>| match engine::mutants::with(mutant, || {
-            run(seed, with_tiers())
-        }) {
-            Err(how) if mutant.is_some() && !how.starts_with(invariant) => {
+        let run = |seed| match run(seed, with_tiers()) {
+            Err(how) if is_active(mutant) && !how.starts_with(invariant) => {
                 println!("seed {seed} breaks another invariant: {:?}", how.lines().next());
                 Ok(())
             }
@@ -191,7 +188,7 @@ fn lost_files_harm_no_other_replica() {
 
 #[test]
 fn lost_file_mutants_are_caught() {
-    catch(with_lost_files(), Mutant::Log, &[engine::log::Mutant::IgnoreLostFiles]);
+    catch(with_lost_files(), &[engine::log::Mutant::IgnoreLostFiles]);
 }
 
 fn with_lasting_faults() -> Setup {
@@ -212,7 +209,7 @@ fn a_cluster_heals_itself() {
 #[test]
 fn healing_mutants_are_caught() {
     use coordinator::controller::HealingMutant::*;
-    let run = |seed, mutant| engine::mutants::with(mutant, || run(seed, with_lasting_faults()));
+    let run = |seed| run(seed, with_lasting_faults());
     for (mutant, invariant) in [
         (StalledControllerLeads, "WritesResume"),
         (StalledLeaderStays, "WritesResume"),
@@ -262,12 +259,12 @@ fn surroundings_mutants_are_caught() {
     use coordinator::controller::HealingMutant::{JoinsInheritedBrokers, RebuildsUnproven};
     use coordinator::quorum::Mutant::{BelieveTwins, DialInheritedAddresses};
     fn catch_active<M: Copy + Debug + 'static>(mutant: M, setup: Setup) -> String {
-        seeds::catch(mutant, |seed, mutant| engine::mutants::with(mutant, || run(seed, setup)))
+        seeds::catch(mutant, |seed| run(seed, setup))
     }
     let how = catch_active(RebuildsUnproven, with_proxies());
     assert!(how.starts_with("LastCopyStays"), "{how}");
     let plain = with_a_copy(Setup::default());
-    catch(plain, Mutant::Quorum, &[DialInheritedAddresses, BelieveTwins]);
+    catch(plain, &[DialInheritedAddresses, BelieveTwins]);
     let how = catch_active(CopyWritesBucket, with_a_copy(with_tiers()));
     assert!(how.starts_with("CopiesAreHarmless"), "{how}");
     catch_active(JoinsInheritedBrokers, plain);
@@ -286,7 +283,7 @@ fn firewalls_proxies_and_slow_names_act_like_silence() {
 #[test]
 fn network_mutants_are_caught() {
     use coordinator::controller::HealingMutant::*;
-    let run = |seed, mutant| engine::mutants::with(mutant, || run(seed, with_networks()));
+    let run = |seed| run(seed, with_networks());
     for (mutant, invariant) in [
         (NamesNotKept, "WritesResume"),
         (ResetIsDeath, "BarriersActLikeSilence"),
@@ -295,8 +292,8 @@ fn network_mutants_are_caught() {
         (ResignedLeaderHolds, "CutOffLeaderResigns"),
     ] {
         // A seed counts only if the mutant breaks this promise first.
-        seeds::catch(mutant, |seed, mutant| match run(seed, mutant) {
-            Err(how) if mutant.is_some() && !how.starts_with(invariant) => Ok(()),
+        seeds::catch(mutant, |seed| match run(seed) {
+            Err(how) if is_active(mutant) && !how.starts_with(invariant) => Ok(()),
             outcome => outcome.map(drop),
         });
     }
@@ -337,10 +334,9 @@ fn the_logs_decide_where_the_isr_cannot_be_trusted() {
 fn rebuild_mutants_are_caught() {
     use coordinator::controller::HealingMutant::{LongestLogLeads, StaleIsrBelieved};
     for mutant in [StaleIsrBelieved, LongestLogLeads] {
-        let run = |seed, mutant| match engine::mutants::with(mutant, || run(seed, with_rebuilds()))
-        {
+        let run = |seed| match run(seed, with_rebuilds()) {
             // Only a lost record counts, and not a partition that stays offline.
-            Err(how) if mutant.is_some() && !how.contains("IsNeverLost") => Ok(()),
+            Err(how) if is_active(mutant) && !how.contains("IsNeverLost") => Ok(()),
             outcome => outcome.map(drop),
         };
         seeds::catch(mutant, run);
@@ -383,7 +379,7 @@ fn partitions_move_between_shards_amid_all_faults() {
 #[test]
 fn move_mutants_are_caught() {
     let setup = Setup { shards_move: true, ..Setup::default() };
-    let run = |seed, mutant| engine::mutants::with(mutant, || run(seed, setup));
+    let run = |seed| run(seed, setup);
     seeds::catch(engine::log::TransferMutant::JournalRemembers, run);
 }
 
@@ -422,26 +418,25 @@ fn nothing_outlives_a_run() {
 }
 
 /// Catches each mutant. Returns the failures.
-fn catch<M: Copy + Debug>(setup: Setup, layer: fn(M) -> Mutant, known: &[M]) -> Vec<String> {
-    let run = |seed, mutant: Option<M>| run(seed, Setup { mutant: mutant.map(layer), ..setup });
-    known.iter().map(|&mutant| seeds::catch(mutant, run)).collect()
+fn catch<M: Copy + Debug + 'static>(setup: Setup, known: &[M]) -> Vec<String> {
+    known.iter().map(|&mutant| seeds::catch(mutant, |seed| run(seed, setup))).collect()
 }
 
 #[test]
 fn log_mutants_are_caught() {
     use engine::log::Mutant::*;
     let known = [SkipSync, AnswerEarly, ForgetProducers, ReplayOtherDevice];
-    catch(single(), Mutant::Log, &known);
+    catch(single(), &known);
 }
 
 #[test]
 fn replication_mutants_are_caught() {
     use replication::mutant::Mutant::*;
     let known = [TruncateByWatermark, ReadToEnd, AdvanceUnderMinIsr, RefusalsForgotten];
-    catch(Setup::default(), Mutant::Replication, &known);
+    catch(Setup::default(), &known);
     let deleting = Setup { deletions: true, ..Setup::default() };
-    catch(deleting, Mutant::Replication, &[DeletesAlone]);
-    catch(Setup::default(), Mutant::Log, &[engine::log::Mutant::TakeGoneForNew]);
+    catch(deleting, &[DeletesAlone]);
+    catch(Setup::default(), &[engine::log::Mutant::TakeGoneForNew]);
 }
 
 #[test]
@@ -449,15 +444,15 @@ fn group_mutants_are_caught() {
     use coordinator::group::Mutant::*;
     use coordinator::group::consumer::Mutant::{RevocationNotAwaited, UnreleasedGivenEarly};
     let known = [CommitToldEarly, StaleGenerationCommits, AssignmentToldEarly];
-    catch(with_groups(), Mutant::Groups, &known);
-    catch(Setup { loses_id: true, ..with_groups() }, Mutant::Groups, &[PendingForever]);
-    catch(with_groups(), Mutant::Consumers, &[UnreleasedGivenEarly, RevocationNotAwaited]);
+    catch(with_groups(), &known);
+    catch(Setup { loses_id: true, ..with_groups() }, &[PendingForever]);
+    catch(with_groups(), &[UnreleasedGivenEarly, RevocationNotAwaited]);
 }
 
 #[test]
 fn quorum_mutants_are_caught() {
     let setup = Setup { replacements: 4, ..Setup::default() };
-    catch(setup, Mutant::Quorum, &[coordinator::quorum::Mutant::RefuseReplacements]);
+    catch(setup, &[coordinator::quorum::Mutant::RefuseReplacements]);
 }
 
 #[test]
@@ -465,16 +460,14 @@ fn runtime_mutants_are_caught() {
     use coordinator::runtime::Mutant::*;
     let known = [ReplyBeforeCommit, AnswersWhileLoading, LoadsToWatermark];
     assert_eq!(known.len(), coordinator::runtime::Mutant::ALL.len());
-    catch(with_groups(), Mutant::Runtime, &known);
+    catch(with_groups(), &known);
 }
 
 #[test]
 fn authorizer_mutants_are_caught() {
     use intruder::Mutant::*;
     let setup = Setup { identities: true, ..Setup::default() };
-    for how in
-        catch(setup, Mutant::Authorizer, &[AllowsAfterRestart, ControllerAllows, AnyProducerId])
-    {
+    for how in catch(setup, &[AllowsAfterRestart, ControllerAllows, AnyProducerId]) {
         assert!(how.starts_with("IntruderIsDenied"), "{how}");
     }
 }
@@ -484,24 +477,22 @@ fn authorizer_mutants_are_caught() {
 #[test]
 #[ignore = "a survey: 40 minutes"]
 fn survey_of_mutants() {
-    let (plain, copies) = (Setup::default(), Setup { copies: true, ..Setup::default() });
-    let layers: [(Setup, &[Mutant]); 7] = [
-        (with_groups(), &coordinator::group::Mutant::ALL.map(Mutant::Groups)),
-        (with_groups(), &coordinator::group::consumer::Mutant::ALL.map(Mutant::Consumers)),
-        (with_groups(), &coordinator::runtime::Mutant::ALL.map(Mutant::Runtime)),
-        (copies, &coordinator::transaction::Mutant::ALL.map(Mutant::Transactions)),
-        (plain, &replication::mutant::Mutant::ALL.map(Mutant::Replication)),
-        (plain, &coordinator::controller::Mutant::ALL.map(Mutant::Controller)),
-        (plain, &engine::log::Mutant::ALL.map(Mutant::Log)),
-    ];
-    let wanted = std::env::var("MUTANT").unwrap_or_default();
-    for (setup, mutants) in layers {
+    fn survey<M: Copy + Debug + 'static>(setup: Setup, mutants: &[M]) {
+        let wanted = std::env::var("MUTANT").unwrap_or_default();
         for &mutant in mutants.iter().filter(|mutant| format!("{mutant:?}").contains(&wanted)) {
-            let setup = Setup { mutant: Some(mutant), ..setup };
-            match seeds::chosen(300).find_map(|seed| Some((seed, run(seed, setup).err()?))) {
+            let failure = |seed| engine::mutants::with(Some(mutant), || run(seed, setup)).err();
+            match seeds::chosen(300).find_map(|seed| Some((seed, failure(seed)?))) {
                 Some((seed, how)) => println!("FOUND {mutant:?} seed {seed}: {how}"),
                 None => println!("not seen: {mutant:?}"),
             }
         }
     }
+    let (plain, copies) = (Setup::default(), Setup { copies: true, ..Setup::default() });
+    survey(with_groups(), &coordinator::group::Mutant::ALL);
+    survey(with_groups(), &coordinator::group::consumer::Mutant::ALL);
+    survey(with_groups(), &coordinator::runtime::Mutant::ALL);
+    survey(copies, &coordinator::transaction::Mutant::ALL);
+    survey(plain, &replication::mutant::Mutant::ALL);
+    survey(plain, &coordinator::controller::Mutant::ALL);
+    survey(plain, &engine::log::Mutant::ALL);
 }

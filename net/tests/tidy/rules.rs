@@ -196,21 +196,6 @@ fn imports_from_above(source: &Source) -> Vec<usize> {
 
 pub const RULES: &[Rule] = &[
     Rule {
-        name: "a release build has no mutant: each is tested through engine::mutants::armed",
-        applies: |path| is_product(path) && !path.starts_with("engine/src/env/sim/"),
-        find: |source| {
-            lines_with_any(
-                source,
-                &[&["mutant", "=", "="], &["mutant", "!", "="], &[".", "mutant", "{"]],
-            )
-        },
-        bad: &[
-            ("net/src/x.rs", "if config.mutant == Some(X) {}"),
-            ("net/src/x.rs", "match self.mutant {}"),
-        ],
-        good: &[("net/src/x.rs", "if armed(config.mutant) == Some(X) {}")],
-    },
-    Rule {
         name: "things have Kafka's names",
         applies: |_| true,
         find: private_words,

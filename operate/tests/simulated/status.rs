@@ -76,7 +76,7 @@ fn the_status_fails_while_a_client_is_harmed() {
 #[test]
 fn mutants_are_caught() {
     let setup = with_story(|world| Box::pin(async { world.meet_lasting_harm().await.map(drop) }));
-    let run = |seed, mutant| engine::mutants::with(mutant, || run(seed, setup));
+    let run = |seed| run(seed, setup);
     let how = seeds::catch(StoreMutant::DamageNotMarked, run);
     assert!(how.starts_with("StatusIsTrue"), "{how}");
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use engine::ids::{BrokerEpoch, BrokerId};
+use engine::mutants::is_active;
 use engine::time::Instant;
 
 use super::Leader;
@@ -185,8 +186,8 @@ impl Leader {
     fn may_join(&self, id: BrokerId) -> bool {
         let peer = &self.peers[&id];
         let begun =
-            peer.promise >= self.leadership.start || self.config.has(Mutant::JoinBeforeEpochStart);
-        let fits = peer.fits || self.config.has(Mutant::KeepOldPromise);
+            peer.promise >= self.leadership.start || is_active(Mutant::JoinBeforeEpochStart);
+        let fits = peer.fits || is_active(Mutant::KeepOldPromise);
         let has_deleted = peer.log_start >= self.deleted_below.min(self.high_watermark);
         let is_welcome = !peer.is_late && !peer.is_ineligible;
         fits && begun && has_deleted && peer.promise >= self.high_watermark && is_welcome

@@ -6,6 +6,7 @@
 
 use engine::epochs::EpochStart;
 use engine::ids::Offset;
+use engine::mutants::is_active;
 use engine::time::Instant;
 
 use super::{Leader, Mode, Peer};
@@ -51,7 +52,7 @@ impl Leader {
     /// Batches of the source were appended, and the log ends at `end`.
     pub(crate) fn on_copied(&mut self, end: Offset, now: Instant) {
         self.on_append(end, now);
-        if !self.config.has(Mutant::MirrorEpochEndsAtElection) {
+        if !is_active(Mutant::MirrorEpochEndsAtElection) {
             self.copied_end = end;
         }
     }

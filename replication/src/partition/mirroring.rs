@@ -12,6 +12,7 @@ use engine::env::{Env, Queue, Slice};
 use engine::epochs::EpochEnd;
 use engine::ids::{LeaderEpoch, Offset};
 use engine::log::{AppendError, Appended};
+use engine::mutants::is_active;
 use engine::producers::NO_COORDINATOR;
 use engine::producers::transactions::Ending;
 use engine::time::Timestamp;
@@ -52,11 +53,11 @@ pub struct Mirroring<E: Env> {
 impl<E: Env> Partition<E> {
     /// Begins to copy, if this broker leads the partition as a mirror.
     pub fn mirroring(&self) -> Option<Mirroring<E>> {
-        let (epoch, mutant) = (self.epoch(), self.0.replica.borrow().config().mutant);
+        let epoch = self.epoch();
         (self.0.mode() == Some(Mode::Mirror)).then(|| Mirroring {
             partition: self.clone(),
             epoch,
-            copier: Copier::new(epoch, mutant).into(),
+            copier: Copier::new(epoch).into(),
             is_trimming: Rc::default(),
         })
     }
@@ -161,8 +162,7 @@ impl<E: Env> Mirroring<E> {
     }
 
     fn may_copy(&self) -> bool {
-        self.is_current()
-            || self.partition.is_leader() && self.partition.0.has(Mutant::MirrorCopiesLate)
+        self.is_current() || self.partition.is_leader() && is_active(Mutant::MirrorCopiesLate)
     }
 
     fn decide<T>(&self, decide: impl FnOnce(&mut Copier, &Local<'_>) -> T) -> T {
@@ -284,7 +284,7 @@ impl<E: Env> Inner<E> {
     /// promotion before this leader, and will try again.
     pub(super) fn make_writable(self: &Rc<Self>) -> Result<(), Refused> {
         if self.mode() == Some(Mode::Mirror) {
-            return self.has(Mutant::MirrorTakesWrites).then_some(()).ok_or(Refused::NotLeader);
+            return is_active(Mutant::MirrorTakesWrites).then_some(()).ok_or(Refused::NotLeader);
         }
         let epoch = self.replica.borrow().epoch();
         let inherited = self.inherited_transactions(epoch);
@@ -292,7 +292,7 @@ impl<E: Env> Inner<E> {
         self.lead_with(|leader| leader.on_append(self.log.end(), self.env.now()));
         self.await_durable();
         aborted?;
-        if !self.has(Mutant::ProducersInherited) {
+        if !is_active(Mutant::ProducersInherited) {
             self.log.forget_inherited_producers(epoch);
         }
         self.lead_with(|leader| leader.set_mode(Mode::Writable));
@@ -309,7 +309,7 @@ impl<E: Env> Inner<E> {
             let first = first.max(self.log.start());
             let epoch = self.log.with_epochs(|epochs| epochs.epoch_at(first));
             epoch.map_or(0, LeaderEpoch::generation) < own.generation()
-                && !self.has(Mutant::TransactionsInherited)
+                && !is_active(Mutant::TransactionsInherited)
         };
         self.log.with_producers(|producers| {
             let open =

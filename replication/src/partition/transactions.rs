@@ -8,6 +8,7 @@ use engine::batch::{self, BatchBuilder, Checked, Producer, check_trusted};
 use engine::env::Env;
 use engine::ids::{Offset, ProducerEpoch, ProducerId};
 use engine::log::{Aborted, AppendError, Chunk, ReadError};
+use engine::mutants::is_active;
 use engine::producers::transactions::Ending;
 use engine::producers::{ProducerError, SequenceCheck};
 use engine::wait::Watch;
@@ -122,7 +123,7 @@ impl<E: Env> Partition<E> {
         let bytes = BatchBuilder::marker(kind, by, coordinator_epoch, now).build();
         let bytes = bytes.expect("nothing is compressed");
         let batch = check_trusted(&bytes).expect("it was just built");
-        let any = self.0.has(Mutant::AnyCoordinator);
+        let any = is_active(Mutant::AnyCoordinator);
         let coordinator_epoch = if any { i32::MAX } else { coordinator_epoch };
         let ending = Ending { producer, epoch, coordinator_epoch, bumped };
         let ticket = self.try_append(Acks::All, |log, leadership| {
@@ -134,7 +135,7 @@ impl<E: Env> Partition<E> {
             ticket,
             Err(Refused::Log(AppendError::Producer(ProducerError::OldEpoch { .. })))
         );
-        if (ticket.is_ok() || is_late) && !self.0.has(Mutant::KeepGuards) {
+        if (ticket.is_ok() || is_late) && !is_active(Mutant::KeepGuards) {
             // With one epoch per transaction, a verification in the marker's own epoch belongs to
             // the next transaction.
             let ends = ProducerEpoch(if bumped { epoch.0.saturating_sub(1) } else { epoch.0 });
@@ -173,10 +174,6 @@ impl<E: Env> Partition<E> {
 }
 
 impl<E: Env> Inner<E> {
-    pub(super) fn has(&self, mutant: Mutant) -> bool {
-        self.replica.borrow().config().has(mutant)
-    }
-
     /// Whether a batch may be appended as far as transactions are concerned.
     pub(super) fn ensure_verified(
         &self,

@@ -39,8 +39,6 @@ pub struct Shared {
     pub keys: u64,
     /// Bytes that compaction removed.
     pub shrunk: Cell<u64>,
-    /// The mutant that all brokers run.
-    pub mutant: Option<Mutant>,
 }
 
 impl Shared {
@@ -91,12 +89,7 @@ async fn produce(shared: Rc<Shared>, batches: u64) {
     }
 }
 
-fn in_cluster<T>(
-    seed: u64,
-    keys: u64,
-    mutant: Option<Mutant>,
-    run: impl AsyncFnOnce(Rc<Shared>, Vec<Broker>) -> T,
-) -> T {
+fn in_cluster<T>(seed: u64, keys: u64, run: impl AsyncFnOnce(Rc<Shared>, Vec<Broker>) -> T) -> T {
     let sim = Sim::new(seed);
     let random = sim.workload(0);
     let mut controller = Controller::new(seed);
@@ -115,7 +108,6 @@ fn in_cluster<T>(
         refused: RefCell::default(),
         keys,
         shrunk: Cell::default(),
-        mutant,
     });
     let brokers: Vec<_> = ids.into_iter().map(|id| Broker::new(id, &shared)).collect();
     shared.sim.run_until(async {
@@ -176,7 +168,7 @@ async fn inject_faults(shared: &Shared, brokers: &mut [Broker]) {
 
 /// Produces under faults. Returns the acknowledged batches and the bytes that compaction removed.
 fn replicate(seed: u64, keys: u64) -> (usize, u64) {
-    in_cluster(seed, keys, None, async |shared, mut brokers| {
+    in_cluster(seed, keys, async |shared, mut brokers| {
         zip(produce(shared.clone(), 250), inject_faults(&shared, &mut brokers)).await;
         until_in_sync(&shared).await;
         shared.pause(1_000_000).await;
@@ -187,8 +179,8 @@ fn replicate(seed: u64, keys: u64) -> (usize, u64) {
 }
 
 /// Runs transactions under faults. Returns the number of committed batches.
-fn transact(seed: u64, mutant: Option<Mutant>) -> usize {
-    in_cluster(seed, 0, mutant, async |shared, mut brokers| {
+fn transact(seed: u64) -> usize {
+    in_cluster(seed, 0, async |shared, mut brokers| {
         let truth = Rc::new(transactions::Truth::default());
         for _ in 0..3 {
             shared.sim.spawn(checker::consume(shared.clone(), truth.clone()));
@@ -216,20 +208,20 @@ fn compacted_logs_agree_on_what_is_newest() {
 
 #[test]
 fn consumers_see_whole_transactions_whatever_ends_and_breaks() {
-    let runs = seeds::all(seeds::chosen(100), |seed| Ok(transact(seed, None)));
+    let runs = seeds::all(seeds::chosen(100), |seed| Ok(transact(seed)));
     assert!(runs.iter().any(|&committed| committed > 0));
 }
 
 #[test]
 fn mutants_are_caught() {
     for mutant in Mutant::OF_TRANSACTIONS {
-        seeds::catch(mutant, |seed, mutant| Ok(transact(seed, mutant)));
+        seeds::catch(mutant, |seed| Ok(transact(seed)));
     }
 }
 
 #[test]
 fn three_brokers_agree_while_nothing_happens_to_them() {
-    in_cluster(1, 0, None, async |shared, _brokers| {
+    in_cluster(1, 0, async |shared, _brokers| {
         until_in_sync(&shared).await;
         produce(shared.clone(), 200).await;
         until_in_sync(&shared).await;
@@ -242,7 +234,7 @@ fn three_brokers_agree_while_nothing_happens_to_them() {
 /// A read for consumers shows nothing above the high watermark, also on followers (B45).
 #[test]
 fn nobody_reads_above_the_high_watermark() {
-    in_cluster(5, 0, None, async |shared, _brokers| {
+    in_cluster(5, 0, async |shared, _brokers| {
         shared.sim.spawn(produce(shared.clone(), 150));
         for _ in 0..2_000 {
             shared.pause(shared.random.below(300)).await;

@@ -17,7 +17,7 @@ fn run(mut world: World, steps: u64) -> Result<u64, String> {
 
 #[test]
 fn whatever_happens_the_promises_hold_and_it_goes_on() {
-    let acks = seeds::all(seeds::chosen(2_000), |seed| run(World::new(seed, None), STEPS));
+    let acks = seeds::all(seeds::chosen(2_000), |seed| run(World::new(seed), STEPS));
     assert!(acks.iter().any(|&acks| acks > 0), "nothing was acknowledged at all");
 }
 
@@ -25,8 +25,8 @@ fn whatever_happens_the_promises_hold_and_it_goes_on() {
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
         // Only a broken safety invariant counts, not a stall or a panic.
-        seeds::catch(mutant, |seed, mutant| {
-            match seeds::attempt(|| Ok(run(World::new(seed, mutant), 4 * STEPS))) {
+        seeds::catch(mutant, |seed| {
+            match seeds::attempt(|| Ok(run(World::new(seed), 4 * STEPS))) {
                 Ok(Err(how)) if !how.starts_with("Liveness") => Err(how),
                 _ => Ok(()),
             }
@@ -39,7 +39,7 @@ fn mutants_are_caught() {
 #[test]
 fn after_unclean_elections_logs_still_come_together() {
     seeds::all(seeds::chosen(500), |seed| {
-        let mut world = World::new(seed, None);
+        let mut world = World::new(seed);
         world.controller.unclean = true;
         world.truth.unclean = true;
         run(world, STEPS)
@@ -49,7 +49,7 @@ fn after_unclean_elections_logs_still_come_together() {
 #[test]
 fn the_same_seed_is_the_same_run() {
     let run = |seed| {
-        let mut world = World::new(seed, None);
+        let mut world = World::new(seed);
         world.run(STEPS).map(|()| (world.trace, world.now, world.truth.acks))
     };
     for seed in 0..20 {

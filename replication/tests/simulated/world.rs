@@ -193,7 +193,7 @@ pub const LAG_MAX: Duration = Duration::from_millis(70);
 
 impl World {
     /// Brokers 1 to `brokers`, partitions with all of them as replicas, each led by another one.
-    pub fn new(seed: u64, mutant: Option<Mutant>) -> World {
+    pub fn new(seed: u64) -> World {
         let random = Random::new(seed, RandomStream::Workload, 0);
         let brokers = if random.chance(1, 4) { 4 } else { 3 };
         let partitions = if random.chance(1, 3) { 2 } else { 1 };
@@ -203,7 +203,6 @@ impl World {
             back_off_min: Duration::from_millis(1),
             back_off_max: Duration::from_millis(20),
             in_flight_max: random.between(2, 4) as usize,
-            mutant,
             ..ReplicationConfig::default()
         };
         let (busy, eager) = (random.between(1, 4), random.between(1, 4));

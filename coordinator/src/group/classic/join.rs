@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::context::ClassicContext;
 use super::member::{Member, session};
@@ -74,7 +74,7 @@ impl Live {
             return self.add_new(context, from, id, join);
         }
         tracing::debug!(group = %context.group, member = %id, "asked to join again with its id");
-        if armed(context.config.mutant) != Some(Mutant::PendingForever) {
+        if !is_active(Mutant::PendingForever) {
             context.session(&id, session(join.session_ms));
         }
         if let Some(oldest) = self.pending.insert(id.clone()) {
@@ -134,7 +134,7 @@ impl Live {
                 if self.elect_protocol() == self.protocol
                     && self.bytes() <= context.config.records_bytes_max =>
             {
-                if armed(context.config.mutant) != Some(Mutant::StaticChangeForgotten) {
+                if !is_active(Mutant::StaticChangeForgotten) {
                     context.remember(self.to_value());
                 }
                 let leads = self.is_leader(&id);

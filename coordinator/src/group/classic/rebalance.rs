@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::context::ClassicContext;
 use super::{First, Live, Phase};
@@ -20,7 +20,7 @@ impl Live {
     /// rebalanced yet. Kafka leaves such a group as it is, so the partitions of departed members
     /// stay unassigned.
     pub(in crate::group) fn take_up(&mut self, context: &mut ClassicContext<'_>, is_led: bool) {
-        if armed(context.config.mutant) == Some(Mutant::SessionsNotTakenUp) {
+        if is_active(Mutant::SessionsNotTakenUp) {
             return;
         }
         for (id, member) in self.members.iter() {
@@ -101,8 +101,7 @@ impl Live {
         if self.phase != Phase::Preparing {
             return;
         }
-        if armed(context.config.mutant) == Some(Mutant::PendingForever) && !self.pending.is_empty()
-        {
+        if is_active(Mutant::PendingForever) && !self.pending.is_empty() {
             return self.await_more_joins(context);
         }
         match &mut self.first {
@@ -139,7 +138,7 @@ impl Live {
         }
         self.first = None;
         self.pending_sync.clear();
-        if armed(context.config.mutant) != Some(Mutant::GenerationReused) {
+        if !is_active(Mutant::GenerationReused) {
             // Kafka's numbers wrap as Java's do, after two thousand million rebalances.
             self.generation = self.generation.wrapping_add(1);
         }
@@ -183,7 +182,7 @@ impl Live {
             context.session(&id, member.session());
             self.pending_sync.insert(id);
         }
-        if armed(context.config.mutant) != Some(Mutant::SyncWaitsForever) {
+        if !is_active(Mutant::SyncWaitsForever) {
             let lasts = Duration::from_millis(self.rebalance_ms());
             context.set(Alarm::Sync(context.group.clone()), lasts);
         }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use engine::mutants::armed;
+use engine::mutants::{active, is_active};
 
 use super::context::ClassicContext;
 use super::{Live, Phase};
@@ -87,7 +87,7 @@ impl Live {
         }
         self.enter(Phase::Stable, context.at.wall);
         context.remember(self.to_value());
-        let mixed = armed(context.config.mutant) == Some(Mutant::AssignmentsMixed);
+        let mixed = is_active(Mutant::AssignmentsMixed);
         let leaders = self.leader.as_ref().map(|id| self.members[id].assignment.clone());
         let mut told = Vec::new();
         for (id, member) in self.members.iter_mut() {
@@ -113,7 +113,7 @@ impl Live {
 
     fn tell(&self, context: &mut ClassicContext<'_>, to: Token, synced: Synced) {
         let reply = Reply::Synced(Ok(synced));
-        match armed(context.config.mutant) {
+        match active() {
             Some(Mutant::AssignmentToldEarly) => context.out.reply_now(to, reply),
             _ => context.out.reply(to, reply),
         }

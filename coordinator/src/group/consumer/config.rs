@@ -21,8 +21,6 @@ pub struct ConsumerConfig {
     /// Most bytes of records that one request may write
     /// ([`crate::group::GroupConfig::records_bytes_max`]).
     pub records_bytes_max: usize,
-    /// A mutant, for tests that prove that they detect it. `None` everywhere else.
-    pub mutant: Option<Mutant>,
 }
 
 /// Which ways a live group may go between the classic and the consumer protocol.
@@ -59,7 +57,6 @@ impl Default for ConsumerConfig {
             assignors: Assignor::ALL.to_vec(),
             migration: Migration::Bidirectional,
             records_bytes_max: RECORDS_BYTES_MAX,
-            mutant: None,
         }
     }
 }

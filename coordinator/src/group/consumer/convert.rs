@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use engine::ids::{PartitionIndex, TopicId};
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::embedded::{self, Named, Subscription};
 use super::records::{Change, ClassicMember, Current, GroupValue, MemberValue, RECORD_OVERHEAD};
@@ -138,7 +138,7 @@ pub fn upgrade(
     for ((person, Read { value, .. }), owned) in people.into_iter().zip(owned) {
         let id: Arc<str> = person.id.as_str().into();
         let mut owned = by_id(&owned, inputs.topics);
-        if armed(inputs.config.mutant) == Some(Mutant::UpgradeForgetsOwners) {
+        if is_active(Mutant::UpgradeForgetsOwners) {
             owned.clear();
         }
         let with_epochs = |(topic, all): (&TopicId, &BTreeSet<PartitionIndex>)| {

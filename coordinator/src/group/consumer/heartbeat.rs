@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::ids::TopicId;
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::bytes::STRING_BYTES_MAX;
 use super::pending::PendingGroup;
@@ -169,7 +169,7 @@ fn join_or_stay(
     };
     if beat.epoch != JOIN_EPOCH {
         let current = find(pending.group(), &id, beat.instance.as_deref())?;
-        check_epoch(&current, beat.epoch, beat.owned.as_ref(), inputs.config.mutant)?;
+        check_epoch(&current, beat.epoch, beat.owned.as_ref())?;
     }
     let is_new = pending.group().member(&id).is_none();
     let predecessor = match (&beat.instance, beat.epoch) {
@@ -246,13 +246,8 @@ pub(super) fn find(
 
 /// A member may send the last epoch that it was given. If it missed that response it may send the
 /// previous one, provided that it owns no partition outside its assignment.
-fn check_epoch(
-    current: &Current,
-    received: i32,
-    owned: Option<&Partitions>,
-    mutant: Option<Mutant>,
-) -> Result<(), Fault> {
-    if armed(mutant) == Some(Mutant::FencingForgotten) || received == current.epoch {
+fn check_epoch(current: &Current, received: i32, owned: Option<&Partitions>) -> Result<(), Fault> {
+    if is_active(Mutant::FencingForgotten) || received == current.epoch {
         return Ok(());
     }
     let is_subset = owned.is_some_and(|owned| {
@@ -304,7 +299,7 @@ pub(super) fn replace(
         revoking: Default::default(),
     };
     soft.forget(old);
-    if old != new && armed(pending.inputs.config.mutant) != Some(Mutant::StaticChangeForgotten) {
+    if old != new && !is_active(Mutant::StaticChangeForgotten) {
         pending.put(Change::Current(old.clone(), None));
         pending.put(Change::Target(old.clone(), None));
         pending.put(Change::Member(old.clone(), None));

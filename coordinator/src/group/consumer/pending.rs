@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::convert::{ClassicConsumer, ClassicGroup};
 use super::names::{GROUP_NAMES_MAX, GROUP_WISHES_MAX};
@@ -131,7 +131,7 @@ impl<'a> PendingGroup<'a> {
         if self.group().currents.contains_key(id) {
             self.put(Change::Current(id.clone(), None));
         }
-        let keeps = armed(self.inputs.config.mutant) == Some(Mutant::LeaversAssigned);
+        let keeps = is_active(Mutant::LeaversAssigned);
         if self.group().targets.contains_key(id) && !keeps {
             self.put(Change::Target(id.clone(), None));
         }
@@ -272,7 +272,7 @@ impl<'a> PendingGroup<'a> {
     /// Whether a target of all of its members could be more than one batch; an estimate from above,
     /// which costs no assignment.
     fn may_be_too_large(&self) -> bool {
-        if armed(self.inputs.config.mutant) == Some(Mutant::LateTargetUnchecked) {
+        if is_active(Mutant::LateTargetUnchecked) {
             return false;
         }
         let group = self.group();
@@ -327,7 +327,7 @@ impl<'a> PendingGroup<'a> {
                 soft.forget(id);
             }
         }
-        let forgets = armed(self.inputs.config.mutant) == Some(Mutant::RefusedPlaceForgotten);
+        let forgets = is_active(Mutant::RefusedPlaceForgotten);
         if let Some(group) = self.before.filter(|_| !forgets) {
             soft.watch_again(group, &self.inputs.times, self.inputs.at.now);
         }
@@ -346,13 +346,7 @@ impl<'a> PendingGroup<'a> {
         let member = group.member(id).cloned()?;
         let before = group.current(id);
         let wants = |topic| group.wants(&member, topic, self.inputs.topics);
-        let after = Arc::new(group.next_step(
-            &before,
-            &group.target(id),
-            &wants,
-            owned,
-            self.inputs.config.mutant,
-        )?);
+        let after = Arc::new(group.next_step(&before, &group.target(id), &wants, owned)?);
         if after != before || !group.currents.contains_key(id) {
             self.put(Change::Current(id.clone(), Some(after.clone())));
         }

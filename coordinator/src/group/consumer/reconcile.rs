@@ -20,7 +20,7 @@
 use std::collections::BTreeMap;
 
 use engine::ids::TopicId;
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::records::{Assigned, Current, MemberState};
 use super::{ConsumerGroup, Mutant};
@@ -36,13 +36,12 @@ impl ConsumerGroup {
         target: &Partitions,
         wants: &dyn Fn(TopicId) -> bool,
         owned: Option<&Partitions>,
-        mutant: Option<Mutant>,
     ) -> Option<Current> {
         let strays = || before.assigned.keys().any(|topic| !wants(*topic));
         let waits = match before.state {
             MemberState::Stable => before.epoch == self.target_epoch,
             MemberState::UnrevokedPartitions => {
-                let awaited = armed(mutant) != Some(Mutant::RevocationNotAwaited);
+                let awaited = !is_active(Mutant::RevocationNotAwaited);
                 awaited && has_any(owned, &before.revoking)
             }
             MemberState::UnreleasedPartitions => false,
@@ -50,7 +49,7 @@ impl ConsumerGroup {
             MemberState::Unknown => return None,
         };
         if !waits {
-            return Some(self.compute(before, target, wants, owned, mutant));
+            return Some(self.compute(before, target, wants, owned));
         }
         if strays() { Some(shrink(before, wants, owned)) } else { Some(before.clone()) }
     }
@@ -61,7 +60,6 @@ impl ConsumerGroup {
         target: &Partitions,
         wants: &dyn Fn(TopicId) -> bool,
         owned: Option<&Partitions>,
-        mutant: Option<Mutant>,
     ) -> Current {
         let wanted = |topic: &TopicId| target.get(topic).filter(|_| wants(*topic));
         let (mut kept, mut revoking) = (Assigned::new(), Assigned::new());
@@ -72,7 +70,7 @@ impl ConsumerGroup {
                 to.entry(*topic).or_default().insert(*partition, *epoch);
             }
         }
-        let awaited = armed(mutant) != Some(Mutant::RevocationNotAwaited);
+        let awaited = !is_active(Mutant::RevocationNotAwaited);
         if awaited && has_any(owned, &revoking) {
             return before.becoming(MemberState::UnrevokedPartitions, before.epoch, kept, revoking);
         }
@@ -83,7 +81,7 @@ impl ConsumerGroup {
                 if kept.get(topic).is_some_and(|kept| kept.contains_key(partition)) {
                     continue;
                 }
-                let early = armed(mutant) == Some(Mutant::UnreleasedGivenEarly);
+                let early = is_active(Mutant::UnreleasedGivenEarly);
                 if early || self.is_free_for(before, *topic, *partition) {
                     kept.entry(*topic).or_default().insert(*partition, self.target_epoch);
                 } else {
@@ -91,8 +89,7 @@ impl ConsumerGroup {
                 }
             }
         }
-        let bumped =
-            armed(mutant) != Some(Mutant::EpochNotBumped) || before.epoch <= super::JOIN_EPOCH;
+        let bumped = !is_active(Mutant::EpochNotBumped) || before.epoch <= super::JOIN_EPOCH;
         let epoch = if bumped { self.target_epoch } else { before.epoch };
         before.becoming(state, epoch, kept, Assigned::new())
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::time::Instant;
 
 use super::patterns::{Amount, Compared, Seen};
@@ -57,7 +57,7 @@ impl Soft {
         times: &Times,
         now: Instant,
     ) {
-        if armed(config.mutant) == Some(Mutant::SessionsNotTakenUp) {
+        if is_active(Mutant::SessionsNotTakenUp) {
             return;
         }
         self.patterns = group.patterns();
@@ -160,7 +160,7 @@ impl Soft {
         now: Instant,
     ) {
         let is_revoking = current.state == MemberState::UnrevokedPartitions;
-        if is_revoking && armed(config.mutant) != Some(Mutant::RevokesForever) {
+        if is_revoking && !is_active(Mutant::RevokesForever) {
             self.set_once(id, Alarm::Rebalance, now.after(millis(member.rebalance_ms)));
         } else {
             self.unset(id, Alarm::Rebalance);

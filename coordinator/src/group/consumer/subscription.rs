@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use engine::ids::TopicId;
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::names::Names;
 use super::patterns::{COMPARED_MAX, Found, Seen};
@@ -163,26 +163,25 @@ impl ConsumerGroup {
     /// The records that bring the target up to the current epoch.
     pub(super) fn new_target(&self, config: &ConsumerConfig, topics: &dyn Topics) -> Vec<Change> {
         let mut ids: BTreeSet<&Arc<str>> = self.members.keys().collect();
-        if armed(config.mutant) == Some(Mutant::LeaversAssigned) {
+        if is_active(Mutant::LeaversAssigned) {
             ids.extend(self.targets.keys());
         }
         let nothing = MemberValue::nothing();
         let of = |id: &Arc<str>| self.members.get(id).map_or(&nothing, |member| &**member);
-        let wanted: Vec<Arc<BTreeSet<TopicId>>> =
-            if armed(config.mutant) == Some(Mutant::LeaversAssigned) {
-                let all = self.members.values().flat_map(|member| self.wanted(member, topics));
-                let all = Arc::new(all.collect());
-                ids.iter().map(|_| Arc::clone(&all)).collect()
-            } else {
-                // Many members may want many topics, and mostly they want the same.
-                let mut known = BTreeMap::new();
-                let wanted = ids.iter().map(|id| {
-                    let member = of(id);
-                    let wanted = known.entry((&member.topics, &member.pattern));
-                    wanted.or_insert_with(|| Arc::new(self.wanted(member, topics))).clone()
-                });
-                wanted.collect()
-            };
+        let wanted: Vec<Arc<BTreeSet<TopicId>>> = if is_active(Mutant::LeaversAssigned) {
+            let all = self.members.values().flat_map(|member| self.wanted(member, topics));
+            let all = Arc::new(all.collect());
+            ids.iter().map(|_| Arc::clone(&all)).collect()
+        } else {
+            // Many members may want many topics, and mostly they want the same.
+            let mut known = BTreeMap::new();
+            let wanted = ids.iter().map(|id| {
+                let member = of(id);
+                let wanted = known.entry((&member.topics, &member.pattern));
+                wanted.or_insert_with(|| Arc::new(self.wanted(member, topics))).clone()
+            });
+            wanted.collect()
+        };
         let before: Vec<Arc<Partitions>> = ids.iter().map(|id| self.target(id)).collect();
         let consumers: Vec<Consumer<'_>> = (ids.iter().zip(&wanted).zip(&before))
             .map(|((id, topics), before)| Consumer {

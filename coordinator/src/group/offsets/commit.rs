@@ -1,7 +1,7 @@
 //! OffsetCommit and OffsetDelete. Kafka: `OffsetMetadataManager.commitOffset`, `deleteOffsets`.
 
 use engine::ids::PartitionIndex;
-use engine::mutants::{armed, is_active};
+use engine::mutants::{active, is_active};
 
 use crate::group::classic::Live;
 use crate::group::classic::context::ClassicContext;
@@ -32,7 +32,7 @@ pub(in crate::group) fn commit(
         .and_then(|()| admit(hard, live, topics, context, &request))
         .and_then(|()| record(hard, topics, context, &request));
     let reply = Reply::OffsetsCommitted(outcome);
-    match armed(context.config.mutant) {
+    match active() {
         Some(Mutant::CommitToldEarly) => context.out.reply_now(from, reply),
         _ => context.out.reply(from, reply),
     }
@@ -65,7 +65,7 @@ fn admit(
     let of_streams = streams::find(hard, &request.group).map(|it| it.1);
     if request.member == COPIER {
         let has_members = match hard.groups.get(&request.group) {
-            _ if armed(context.config.mutant) == Some(Mutant::CopyOverMembers) => false,
+            _ if is_active(Mutant::CopyOverMembers) => false,
             Some(Group::Classic(Some(_)) | Group::Consumer(_))
                 if is_active(GroupMutant::HistoryEndsCopying) =>
             {
@@ -79,7 +79,7 @@ fn admit(
         return if has_members { Err(GroupFault::NonEmptyGroup) } else { Ok(()) };
     }
     if let Some(group) = of_streams {
-        return group.admit_commit(request, context.config.streams.mutant);
+        return group.admit_commit(request);
     }
     match (hard.groups.get(&request.group), live) {
         // A client without membership needs no group beforehand.

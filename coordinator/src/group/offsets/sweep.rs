@@ -12,7 +12,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use engine::ids::TopicId;
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::time::{Instant, Timestamp};
 
 use super::Committed;
@@ -223,7 +223,7 @@ impl Walk {
         let after = inside.as_ref().map(|(topic, partition)| (&**topic, *partition));
         let (names, is_pending) = (OnceCell::new(), seen.hard.pending.lookup(name));
         let is_subscribed = |topic: &str| match life {
-            _ if armed(seen.config.mutant) == Some(Mutant::ExpiresInUse) => false,
+            _ if is_active(Mutant::ExpiresInUse) => false,
             Life::Classic { live, .. } => live.is_some_and(|live| live.is_subscribed(topic)),
             Life::Consumer(group) => names.get_or_init(|| group.subscribed()).contains(topic),
             Life::Streams(group) => names.get_or_init(|| group.subscribed()).contains(topic),
@@ -296,7 +296,7 @@ impl Life<'_> {
 
     /// Whether an offset expires, unless the group is subscribed to its topic.
     fn is_old(&self, seen: Observed<'_, Groups>, committed: &Committed) -> bool {
-        let blind = armed(seen.config.mutant) == Some(Mutant::ExpiresInUse);
+        let blind = is_active(Mutant::ExpiresInUse);
         let (live, value) = match *self {
             Life::Classic { live, value } => (live, value),
             // Kafka goes by each offset here, whatever the members do.

@@ -42,8 +42,6 @@ pub struct ShareConfig {
     pub dead_letter_prefix: String,
     /// `errors.deadletterqueue.auto.create.topics.enable`.
     pub creates_dead_letter_topics: bool,
-    /// A mutant, for tests that prove that they detect it. `None` everywhere else.
-    pub mutant: Option<Mutant>,
 }
 
 impl Default for ShareConfig {
@@ -60,7 +58,6 @@ impl Default for ShareConfig {
             sessions_max: 2_000,
             dead_letter_prefix: "dlq.".into(),
             creates_dead_letter_topics: false,
-            mutant: None,
         }
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::records::{Change, PartitionState, TopicState};
 use super::window::{Save, Snapshot};
@@ -108,7 +108,7 @@ fn open(decision: &mut Decision<'_>, id: TopicPartition, leader_epoch: i32) -> R
     let topic = group.topics.get(&id.topic).ok_or(Fault::NotAssigned)?;
     let stored = group.partitions.get(&id);
     if stored.is_some_and(|it| it.leader_epoch > leader_epoch)
-        && armed(decision.seen.config.share.mutant) != Some(Mutant::LeaderEpochIgnored)
+        && !is_active(Mutant::LeaderEpochIgnored)
     {
         return Err(Fault::FencedLeaderEpoch);
     }
@@ -123,12 +123,11 @@ fn open(decision: &mut Decision<'_>, id: TopicPartition, leader_epoch: i32) -> R
 }
 
 fn save(decision: &mut Decision<'_>, id: TopicPartition, save: Save) -> Result<(), Fault> {
-    let has = |bug| armed(decision.seen.config.share.mutant) == Some(bug);
     let stored = decision.group.and_then(|group| group.partitions.get(&id));
     let stored = stored
-        .filter(|it| it.state_epoch == save.state_epoch || has(Mutant::StateEpochIgnored))
+        .filter(|it| it.state_epoch == save.state_epoch || is_active(Mutant::StateEpochIgnored))
         .ok_or(Fault::FencedStateEpoch)?;
-    let is_newer = save.sequence > stored.sequence || has(Mutant::LateSaveWins);
+    let is_newer = save.sequence > stored.sequence || is_active(Mutant::LateSaveWins);
     // A window never returns to an earlier state, so an unchanged one needs no record, not even for its number.
     if is_newer && stored.snapshot.as_ref() != Some(&save.snapshot) {
         let state =

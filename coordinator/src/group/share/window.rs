@@ -18,7 +18,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::time::Instant;
 
 use super::Mutant;
@@ -134,7 +134,6 @@ pub struct Window {
     /// Nothing is lent until this version is saved.
     lends_from: u64,
     counts: Counts,
-    mutant: Option<Mutant>,
 }
 
 impl Entry {
@@ -226,7 +225,7 @@ impl Window {
 
     /// Takes back all records of a member whose session has ended.
     pub fn release_all(&mut self, member: &str, rules: &Rules) {
-        let counts = armed(self.mutant) != Some(Mutant::DisconnectionIsFree);
+        let counts = !is_active(Mutant::DisconnectionIsFree);
         self.counts.released += self.take_back_all(rules, |entry| entry.is_held_by(member), counts);
     }
 
@@ -271,7 +270,7 @@ impl Window {
 
     /// The records whose archiving is stored, and whose dead letters are not written yet.
     pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetters> {
-        let is_hasty = armed(self.mutant) == Some(Mutant::LetterBeforeSave);
+        let is_hasty = is_active(Mutant::LetterBeforeSave);
         self.runs().filter_map(move |(offsets, entry)| match entry.state {
             State::Archiving { cause, version } if version <= self.saved || is_hasty => {
                 Some(DeadLetters { offsets, deliveries: entry.deliveries, cause })

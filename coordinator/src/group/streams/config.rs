@@ -23,8 +23,6 @@ pub struct StreamsConfig {
     pub standbys: Bounded,
     /// `group.streams.max.size`.
     pub members_max: usize,
-    /// A mutant, for tests that prove that they detect it. `None` everywhere else.
-    pub mutant: Option<Mutant>,
 }
 
 impl Default for StreamsConfig {
@@ -37,7 +35,6 @@ impl Default for StreamsConfig {
             delay_ms: bounded(3_000, 0, i32::MAX as u32),
             standbys: bounded(0, 0, 2),
             members_max: i32::MAX as usize,
-            mutant: None,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::assignor::{self, Candidate};
 use super::config::Settings;
@@ -305,9 +305,7 @@ impl Decision<'_> {
     ) -> HeartbeatReply {
         let (group, now, settings) = (self.group, self.seen.at.now, beat.settings);
         let session_end = now.after(settings.session);
-        if soft.untimed.remove(&self.name)
-            && armed(self.seen.config.streams.mutant) != Some(Mutant::LongestSessionKept)
-        {
+        if soft.untimed.remove(&self.name) && !is_active(Mutant::LongestSessionKept) {
             group.members.keys().for_each(|id| soft.timers.hasten(self.alarm(id), session_end));
         }
         let known = self.stored_id.and_then(|id| group.members.get(id));
@@ -527,7 +525,7 @@ impl Decision<'_> {
         let Some(target) = target else { return before };
         let others =
             self.others().map(|(_, other, current)| (current, other.process == member.process));
-        reconcile(&before, beat.owned.as_ref(), target, others, self.seen.config.streams.mutant)
+        reconcile(&before, beat.owned.as_ref(), target, others)
     }
 
     fn endpoints(
@@ -621,11 +619,7 @@ pub(in crate::group) fn on_timeout(
 pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Soft) {
     let config = &seen.config.streams;
     let until = seen.at.now.after(Duration::from_millis(config.session_ms.max.into()));
-    for (name, group) in seen
-        .hard
-        .streams
-        .iter()
-        .filter(|_| armed(config.mutant) != Some(Mutant::SessionsNotTakenUp))
+    for (name, group) in seen.hard.streams.iter().filter(|_| !is_active(Mutant::SessionsNotTakenUp))
     {
         for id in group.members.keys() {
             soft.timers.set(Alarm::StreamsMember(name.clone(), id.clone()), until);

@@ -3,18 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::{Mutant, StreamsGroup, Task};
 use crate::group::request::{CommitOffsets, GroupFault};
 
 impl StreamsGroup {
     /// Admits a commit. In its current epoch a member may commit for any partition.
-    pub(in crate::group) fn admit_commit(
-        &self,
-        commit: &CommitOffsets,
-        mutant: Option<Mutant>,
-    ) -> Result<(), GroupFault> {
+    pub(in crate::group) fn admit_commit(&self, commit: &CommitOffsets) -> Result<(), GroupFault> {
         // Old producers do not say for which member they commit.
         let is_outsider = commit.transactional && commit.names_no_member();
         if is_outsider || commit.generation < 0 && self.members.is_empty() {
@@ -31,10 +27,7 @@ impl StreamsGroup {
         let is_kept = |topic: &str, partition: i32| {
             let task = Task::new(Arc::clone(readers.get(topic)?), partition);
             let since = current.active.get(&task).or(current.revoking.get(&task))?;
-            Some(
-                *since <= commit.generation
-                    || armed(mutant) == Some(Mutant::AssignmentEpochIgnored),
-            )
+            Some(*since <= commit.generation || is_active(Mutant::AssignmentEpochIgnored))
         };
         let mut each = commit
             .topics

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 
 use super::records::Current;
 use super::{Mutant, Task, Tasks};
@@ -18,7 +18,6 @@ pub(super) fn reconcile<'a>(
     owned: Option<&Tasks>,
     (epoch, target): (i32, &Tasks),
     others: impl Iterator<Item = Other<'a>>,
-    mutant: Option<Mutant>,
 ) -> Current {
     let is_owned = |it: &Current| {
         it.is_revoking()
@@ -35,10 +34,10 @@ pub(super) fn reconcile<'a>(
     let (mut no_active, mut no_standby) = (BTreeSet::<&Task>::new(), BTreeSet::new());
     for (other, is_same_process) in others {
         no_active.extend(other.active.keys());
-        if armed(mutant) != Some(Mutant::RevokingIsReleased) {
+        if !is_active(Mutant::RevokingIsReleased) {
             no_active.extend(other.revoking.keys());
         }
-        if is_same_process && armed(mutant) != Some(Mutant::ProcessIgnored) {
+        if is_same_process && !is_active(Mutant::ProcessIgnored) {
             no_active.extend(other.standby.iter().chain(&other.revoking_standby));
             no_standby.extend(other.held());
         }

@@ -58,12 +58,11 @@ impl<E: Env> Writer<E> {
         env: &E,
         dir: &Path,
         facts: &Facts<E>,
-        mutant: Option<Mutant>,
     ) -> Result<(Writer<E>, Vec<Entry>), LogError> {
         let failed = |path: &Path, error| LogError::Io { path: path.to_owned(), error };
         let names = names(env, dir).await.map_err(|error| failed(dir, error))?;
         let start = facts.purged().map_or(0, |purged| purged.index + 1);
-        let mut writer = Writer::empty(env, dir, facts, mutant, start);
+        let mut writer = Writer::empty(env, dir, facts, start);
         let mut entries: Vec<Entry> = Vec::new();
         for (at, first) in names.iter().copied().enumerate() {
             let path = super::path(dir, first);

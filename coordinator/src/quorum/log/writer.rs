@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use engine::env::{BLOCK_ALIGN, Env, File, Open, Trouble, patiently};
-use engine::mutants::armed;
+use engine::mutants::{active, is_active};
 
 use super::super::facts::Facts;
 use super::super::mutant::Mutant;
@@ -54,7 +54,6 @@ pub(super) struct Writer<E: Env> {
     env: E,
     dir: PathBuf,
     facts: Facts<E>,
-    mutant: Option<Mutant>,
     /// The last one is appended to.
     segments: VecDeque<Segment<E>>,
     /// Index of the first entry that counts; earlier ones may still stand in the first segment.
@@ -66,18 +65,11 @@ pub(super) struct Writer<E: Env> {
 
 impl<E: Env> Writer<E> {
     /// A writer without segments, whose first entry will be `start`.
-    pub fn empty(
-        env: &E,
-        dir: &Path,
-        facts: &Facts<E>,
-        mutant: Option<Mutant>,
-        start: u64,
-    ) -> Writer<E> {
+    pub fn empty(env: &E, dir: &Path, facts: &Facts<E>, start: u64) -> Writer<E> {
         Writer {
             env: env.clone(),
             dir: dir.to_owned(),
             facts: facts.clone(),
-            mutant,
             segments: VecDeque::new(),
             start,
             synced: start,
@@ -121,7 +113,7 @@ impl<E: Env> Writer<E> {
             placed.push(Placed { end: from + bytes.len() as u64, crc: chain });
         }
         grow(segment, from + bytes.len() as u64).await?;
-        match armed(self.mutant) {
+        match active() {
             Some(Mutant::AcknowledgeEarly) => segment.file.write_at(bytes, from).await?,
             _ => drop(segment.file.write_synced(bytes, from).await?),
         }
@@ -197,7 +189,7 @@ impl<E: Env> Writer<E> {
     }
 
     async fn cut(&mut self, end: u64) -> io::Result<()> {
-        if armed(self.mutant) == Some(Mutant::KeepTruncated) {
+        if is_active(Mutant::KeepTruncated) {
             return Ok(());
         }
         // Frames after the cut no longer prove anything. That fact must be durable first.

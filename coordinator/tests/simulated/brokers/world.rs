@@ -93,7 +93,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64, mutant: Option<Mutant>) -> World {
+    pub fn new(seed: u64) -> World {
         let node = |id: i32| Node {
             id: BrokerId(id),
             up: false,
@@ -114,7 +114,7 @@ impl World {
         };
         let rebalance = Some(Duration::from_secs(5));
         let mut world = World {
-            config: Config { mutant, leader_rebalance: rebalance, ..Config::default() },
+            config: Config { leader_rebalance: rebalance, ..Config::default() },
             hard: Cluster::default(),
             soft: Soft::default(),
             log: Vec::new(),
@@ -129,18 +129,19 @@ impl World {
             healing: true,
             delaying: false,
         };
-        world.config.mutant = None;
-        for node in 0..world.nodes.len() {
-            world.start(node);
-            // Register again in case the broker's release is too old for the cluster.
-            (0..2).for_each(|_| world.register(node));
-            world.look(node, true);
-            // On some seeds the topics are created while two brokers are still fenced.
-            if seed % 16 != 15 || !(1..=2).contains(&node) {
-                world.beat(node);
+        // No mutant disturbs the first registrations.
+        engine::mutants::with(None::<()>, || {
+            for node in 0..world.nodes.len() {
+                world.start(node);
+                // Register again in case the broker's release is too old for the cluster.
+                (0..2).for_each(|_| world.register(node));
+                world.look(node, true);
+                // On some seeds the topics are created while two brokers are still fenced.
+                if seed % 16 != 15 || !(1..=2).contains(&node) {
+                    world.beat(node);
+                }
             }
-        }
-        world.config.mutant = mutant;
+        });
         world.make_topics();
         (0..world.nodes.len()).for_each(|node| world.look(node, true));
         world.healing = false;

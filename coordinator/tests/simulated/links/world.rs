@@ -34,13 +34,6 @@ use crate::controller::alone::Alone as Controller;
 use crate::groups::alone::{Alone as Groups, consumer};
 use crate::kit::{Draw, note};
 
-#[derive(Clone, Copy, Default)]
-pub struct Bugs {
-    pub replica: Option<replication::mutant::Mutant>,
-    pub link: Option<link::Mutant>,
-    pub group: Option<coordinator::group::Mutant>,
-}
-
 /// The events of a run.
 #[derive(Default)]
 pub struct Outcome {
@@ -80,7 +73,6 @@ struct Node {
 pub struct World {
     env: SimEnv,
     random: Random,
-    bugs: Bugs,
     is_compacted: bool,
     keeps_deleted: bool,
     source: Source,
@@ -115,7 +107,7 @@ async fn batches_in(partition: &Partition<SimEnv>) -> Vec<Vec<u8>> {
 }
 
 impl World {
-    pub async fn new(env: SimEnv, random: Random, bugs: Bugs) -> World {
+    pub async fn new(env: SimEnv, random: Random) -> World {
         // The source may be a promoted mirror itself, or about to reach the next generation.
         let epoch = LeaderEpoch(random.pick(&[0, 0, 3, (1 << 24) - 2, (1 << 24) + 5]));
         let is_compacted = random.one_in(3);
@@ -126,7 +118,7 @@ impl World {
             controller: with_mirror(),
             nodes: Vec::new(),
             committed: Offset::ZERO,
-            groups: Groups::new(GroupConfig { mutant: bugs.group, ..GroupConfig::default() }),
+            groups: Groups::new(GroupConfig::default()),
             last_copied: None,
             has_group_moved: false,
             has_members: false,
@@ -134,7 +126,6 @@ impl World {
             outcome: Outcome::default(),
             env,
             random,
-            bugs,
         };
         note(format!("source in epoch {epoch}, compacted: {is_compacted}"));
         world.alter(LinkChange::Synced(vec![("t".into(), world.env.wall().0)]));
@@ -207,7 +198,7 @@ impl World {
         let dir = format!("/{node}/t");
         let opened =
             Log::open(&self.env, Path::new(&dir), self.id(), Rc::new(config), shared).await;
-        let config = ReplicationConfig { mutant: self.bugs.replica, ..Default::default() };
+        let config = ReplicationConfig::default();
         Partition::open(&self.env, opened.unwrap().0, broker(node), config, &Notices::default())
     }
 
@@ -471,8 +462,7 @@ impl World {
         let at = |offset| GroupOffset { offset, leader_epoch: -1, metadata: String::new() };
         let (source, local) = (at(self.source.end.to_wire()), self.groups.fetch("t", 0).map(at));
         let ours = self.leader().high_watermark().to_wire();
-        let wanted =
-            offset_to_copy(&source, local.as_ref(), self.last_copied, ours, self.bugs.link);
+        let wanted = offset_to_copy(&source, local.as_ref(), self.last_copied, ours);
         let Some(GroupOffset { offset, .. }) = wanted else { return };
         let is_taken = self.groups.commit(COPIER, -1, offset).is_none();
         assert_eq!(is_taken, !self.has_members, "OffsetsNeverAhead: the group has members");
@@ -501,7 +491,7 @@ impl World {
     /// Returns whether the mirror was promoted. The source's producers may still run.
     async fn promote(&mut self) -> bool {
         self.transit(Transition::new("t", MirrorState::Promoting));
-        let (mut promotion, version) = (Promotion::new(self.bugs.link), self.mirror().version);
+        let (mut promotion, version) = (Promotion::default(), self.mirror().version);
         let is_moving = self.random.one_in(4);
         for _ in 0..12 {
             if is_moving {

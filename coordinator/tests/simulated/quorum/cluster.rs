@@ -110,7 +110,7 @@ impl Net {
 }
 
 impl Cluster {
-    pub fn new(seed: u64, voters: usize, mutant: Option<Mutant>) -> Cluster {
+    pub fn new(seed: u64, voters: usize) -> Cluster {
         let sim = Sim::new(seed);
         let ids: Vec<BrokerId> = (1..=voters as i32).map(BrokerId).collect();
         let listed = ids.iter().map(|id| (*id, format!("host-{}", id.0))).collect();
@@ -134,7 +134,6 @@ impl Cluster {
             election_timeout: Duration::from_millis(150),
             heartbeat: Duration::from_millis(40),
             snapshot_bytes: 400,
-            mutant,
             ..Options::alone(BrokerId(0))
         };
         let active = Cell::new(voters);

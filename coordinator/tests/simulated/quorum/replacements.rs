@@ -16,8 +16,8 @@ use crate::kit::{self, Draw};
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// A running quorum. On even seeds it takes no snapshot, so a new node replays every membership.
-fn running(seed: u64, voters: usize, mutant: Option<Mutant>) -> Cluster {
-    let mut cluster = Cluster::new(seed, voters, mutant);
+fn running(seed: u64, voters: usize) -> Cluster {
+    let mut cluster = Cluster::new(seed, voters);
     if seed.is_multiple_of(2) {
         cluster.options.snapshot_bytes = 1 << 20;
     }
@@ -80,7 +80,7 @@ impl Cluster {
 }
 
 fn again_and_again(seed: u64, voters: usize) {
-    let cluster = running(seed, voters, None);
+    let cluster = running(seed, voters);
     let random = cluster.sim.workload(0);
     for _ in 0..4 {
         let at = random.index(voters);
@@ -109,8 +109,8 @@ fn again_and_again(seed: u64, voters: usize) {
 }
 
 /// One of five is down while another is replaced, at a new address. Later the quorum needs both.
-pub fn missed(seed: u64, mutant: Option<Mutant>) {
-    let cluster = running(seed, 5, mutant);
+pub fn missed(seed: u64) {
+    let cluster = running(seed, 5);
     let (absent, new) = (0, 1);
     cluster.places[absent].node.end(End::Kill);
     cluster.net.moved.borrow_mut().push(cluster.places[new].id);
@@ -126,8 +126,8 @@ pub fn missed(seed: u64, mutant: Option<Mutant>) {
 
 /// A quorum grows from one to three, and its first node is replaced. The new node loses contact
 /// while its part of the log names its id as the only voter.
-pub fn founder(seed: u64, mutant: Option<Mutant>) {
-    let mut cluster = running(seed * 2, 1, mutant);
+pub fn founder(seed: u64) {
+    let mut cluster = running(seed * 2, 1);
     cluster.within(LIMIT, "more entries than one message holds", || {
         cluster.truth.borrow().acknowledged.len() > 300
     });
@@ -171,17 +171,17 @@ fn any_voter_is_replaced_again_and_again() {
 
 #[test]
 fn a_voter_that_missed_a_replacement_follows_the_new_node() {
-    kit::each_seed(4, |seed| missed(seed, None));
+    kit::each_seed(4, |seed| missed(seed));
 }
 
 #[test]
 fn a_new_node_does_not_take_the_vote_of_its_predecessor() {
-    kit::each_seed(2, |seed| founder(seed, None));
+    kit::each_seed(2, |seed| founder(seed));
 }
 
 #[test]
 fn a_change_that_cannot_succeed_costs_no_vote() {
-    let cluster = running(1, 3, None);
+    let cluster = running(1, 3);
     let at = cluster.await_leader();
     let (new, other) = ((at + 1) % 3, (at + 2) % 3);
     cluster.cut_off(new);
@@ -202,7 +202,7 @@ fn a_change_that_cannot_succeed_costs_no_vote() {
 #[test]
 fn the_learner_of_an_interrupted_change_is_removed_or_replaced() {
     for is_undone in [true, false] {
-        let cluster = running(2, 3, None);
+        let cluster = running(2, 3);
         cluster.lose_disk(0);
         let result = cluster.request_replacement(0);
         while cluster.voter_count() == 3 && result.borrow().is_none() {

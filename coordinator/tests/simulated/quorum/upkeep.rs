@@ -19,8 +19,8 @@ pub fn newcomer(cluster: &Cluster, at: usize) -> (engine::ids::BrokerId, Voter) 
 
 /// One controller has committed many entries. Then every file names three, and the two empty ones
 /// start first.
-pub fn grown(seed: u64, mutant: Option<Mutant>) {
-    let mut cluster = Cluster::new(seed, 1, mutant);
+pub fn grown(seed: u64) {
+    let mut cluster = Cluster::new(seed, 1);
     let random = cluster.sim.workload(0);
     cluster.heal();
     cluster.settle();
@@ -46,8 +46,8 @@ pub fn grown(seed: u64, mutant: Option<Mutant>) {
 /// A stopped controller's directory is copied, and restored after more entries are committed. The
 /// controller then starts with one that was cut off meanwhile. Together they are a majority that
 /// lacks acknowledged entries.
-pub fn restored(seed: u64, mutant: Option<Mutant>) {
-    let mut cluster = Cluster::new(seed, 3, mutant);
+pub fn restored(seed: u64) {
+    let mut cluster = Cluster::new(seed, 3);
     if seed.is_multiple_of(2) {
         cluster.options.snapshot_bytes = 1 << 20;
     }
@@ -90,8 +90,8 @@ pub fn restored(seed: u64, mutant: Option<Mutant>) {
 }
 
 /// Tries to add a controller that has committed entries in a quorum of its own.
-pub fn claimed(seed: u64, mutant: Option<Mutant>) {
-    let mut cluster = Cluster::new(seed, 1, mutant);
+pub fn claimed(seed: u64) {
+    let mut cluster = Cluster::new(seed, 1);
     cluster.add_place(2);
     cluster.add_place(3);
     cluster.heal();
@@ -116,15 +116,15 @@ pub fn claimed(seed: u64, mutant: Option<Mutant>) {
 
 #[test]
 fn empty_coordinators_found_nothing_beside_a_log() {
-    kit::each_seed(10, |seed| grown(seed, None));
+    kit::each_seed(10, |seed| grown(seed));
 }
 
 #[test]
 fn a_coordinator_with_a_log_is_not_added_to_another_quorum() {
-    kit::each_seed(3, |seed| claimed(seed, None));
+    kit::each_seed(3, |seed| claimed(seed));
 }
 
 #[test]
 fn a_copy_of_a_directory_is_not_believed() {
-    kit::each_seed(10, |seed| restored(seed, None));
+    kit::each_seed(10, |seed| restored(seed));
 }

@@ -64,7 +64,6 @@ struct Fence {
 
 pub struct World {
     random: Random,
-    mutant: Option<Mutant>,
     rules: Rules,
     now: Instant,
     log: Log,
@@ -83,8 +82,8 @@ pub struct World {
 }
 
 impl World {
-    pub fn run(seed: u64, mutant: Option<Mutant>) -> BTreeMap<&'static str, u64> {
-        let mut world = World::new(seed, mutant);
+    pub fn run(seed: u64) -> BTreeMap<&'static str, u64> {
+        let mut world = World::new(seed);
         for _ in 0..STEPS {
             world.step();
         }
@@ -92,14 +91,12 @@ impl World {
         world.counts
     }
 
-    fn new(seed: u64, mutant: Option<Mutant>) -> World {
+    fn new(seed: u64) -> World {
         let random = kit::random(seed);
         let mut config = GroupConfig::default();
-        config.share.mutant = mutant;
         let mut coordinator = Fixture::new(config, &[("t", 1)]);
         coordinator.join("m", &["t"]).unwrap();
         World {
-            mutant,
             rules: Rules {
                 lock: Duration::from_secs(random.between(2, 10)),
                 deliveries_max: random.pick(&[2, 3, 5]),
@@ -373,7 +370,7 @@ impl World {
             _ if call.attempt != leader.attempt => {}
             (Step::Open { .. }, Ok(Done::Opened { state_epoch, snapshot }), None) => {
                 let snapshot = snapshot.unwrap_or(Snapshot::at(0));
-                let mut window = Window::open(state_epoch, &snapshot, self.mutant);
+                let mut window = Window::open(state_epoch, &snapshot);
                 window.revalidate();
                 let (model, unconfirmed) = (Model::new(fence.window), Vec::new());
                 leader.open = Some(Open { window, model, history: fence.history, unconfirmed });

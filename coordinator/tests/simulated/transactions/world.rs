@@ -42,7 +42,6 @@ pub fn offsets_partition() -> (String, Vec<i32>) {
 /// A mutant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bug {
-    Machine(Mutant),
     /// Markers are written before their decision is committed.
     EffectsEarly,
     /// A marker is acknowledged before the group's offsets are updated (KAFKA-17507).
@@ -118,7 +117,6 @@ pub struct World {
     pub taken_over: BTreeSet<State>,
     /// The states in which new coordinators of groups have found the newest offsets.
     pub groups_taken_over: BTreeSet<&'static str>,
-    bug: Option<Bug>,
     config: TransactionConfig,
     events: BTreeMap<(u64, u64), Event>,
     serial: u64,
@@ -135,11 +133,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64, bug: Option<Bug>) -> World {
-        let mutant = match bug {
-            Some(Bug::Machine(mutant)) => Some(mutant),
-            _ => None,
-        };
+    pub fn new(seed: u64) -> World {
         let mut world = World {
             random: kit::random(seed),
             now: 1,
@@ -150,8 +144,7 @@ impl World {
             failovers: 0,
             taken_over: BTreeSet::new(),
             groups_taken_over: BTreeSet::new(),
-            bug,
-            config: TransactionConfig { mutant, ..TransactionConfig::default() },
+            config: TransactionConfig::default(),
             events: BTreeMap::new(),
             serial: 0,
             coordinators: Vec::new(),
@@ -495,7 +488,7 @@ impl World {
         let at = kit::moment(&self.random, self.now);
         let host = &mut self.coordinators[node];
         let mut early = host.act(&self.config, at, None, act);
-        if self.bug == Some(Bug::EffectsEarly) {
+        if engine::mutants::is_active(Bug::EffectsEarly) {
             early.extend(host.take_effects());
         }
         if let Some(due) = host.deadline() {
@@ -586,7 +579,7 @@ impl World {
         if !self.is_ready(node) {
             return;
         }
-        if self.bug == Some(Bug::MarkerToldEarly) {
+        if engine::mutants::is_active(Bug::MarkerToldEarly) {
             let delay = self.random.below(300);
             self.after(delay, Event::LateMark { mark });
             return self.on_marked(id, place);

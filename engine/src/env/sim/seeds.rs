@@ -83,17 +83,19 @@ fn known(table: &str, mutant: &str) -> Vec<u64> {
 ///
 /// # Panics
 /// When no seed below [`MUTANT_SEEDS_MAX`] fails, or when the seed also fails without the mutant.
-pub fn catch<M: Copy + Debug, T>(
+pub fn catch<M: Copy + Debug + 'static, T>(
     mutant: M,
-    run: impl Fn(u64, Option<M>) -> Result<T, String>,
+    run: impl Fn(u64) -> Result<T, String>,
 ) -> String {
     let known = known(&std::fs::read_to_string(TABLE).unwrap_or_default(), &format!("{mutant:?}"));
     // Earlier searches have passed over the lower seeds, and those seldom change.
     let first = known.last().copied().unwrap_or(0);
     let others = (first..MUTANT_SEEDS_MAX).chain(0..first).filter(|seed| !known.contains(seed));
     for seed in known.iter().rev().copied().chain(others) {
-        let Err(how) = attempt(|| run(seed, Some(mutant))) else { continue };
-        if let Err(how) = attempt(|| run(seed, None)) {
+        let Err(how) = attempt(|| crate::mutants::with(Some(mutant), || run(seed))) else {
+            continue;
+        };
+        if let Err(how) = attempt(|| run(seed)) {
             panic!("SEED={seed} also fails without {mutant:?}: {how}");
         }
         println!("FOUND {mutant:?} seed {seed}: {}", how.lines().next().unwrap_or_default());
@@ -125,8 +127,11 @@ mod tests {
 
     #[test]
     fn only_a_failure_that_the_mutant_causes_catches_it() {
-        assert_eq!(catch((), |seed, mutant| fails_if(seed == 2 && mutant.is_some())), "Broken");
-        assert!(attempt(|| Ok(catch((), |seed, _| fails_if(seed == 2)))).is_err());
-        assert!(attempt(|| Ok(catch((), |_, _| fails_if(false)))).is_err());
+        assert_eq!(
+            catch((), |seed| fails_if(seed == 2 && crate::mutants::is_active(()))),
+            "Broken"
+        );
+        assert!(attempt(|| Ok(catch((), |seed| fails_if(seed == 2)))).is_err());
+        assert!(attempt(|| Ok(catch((), |_| fails_if(false)))).is_err());
     }
 }

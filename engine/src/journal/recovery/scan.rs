@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::super::frame::{Entry, HEAD_BYTES, Head, Header, Kind, OldHeader, entries};
 use crate::env::{BLOCK_ALIGN, Env, File, Open, Slice, is_unreadable, patiently};
 use crate::ids::Offset;
-use crate::mutants::{Mutant, armed};
+use crate::mutants::{Mutant, active};
 
 /// The parts of a journal of version 1.
 const OLD_PARTS: u64 = 3;
@@ -69,7 +69,6 @@ pub(super) async fn parts<E: Env>(
     header: Header,
     kind: Kind,
     parts: &[(PathBuf, u64)],
-    mutant: Option<Mutant>,
 ) -> io::Result<Found<E>> {
     let (mut found, live_from) = (Found::new(), header.live_from[kind as usize]);
     let head_at = |bytes: &[u8]| Head::peek(bytes).filter(|head| head.session == header.session);
@@ -87,7 +86,7 @@ pub(super) async fn parts<E: Env>(
         found.unreadable_blocks += unreadable_blocks;
         while let Some(rest) = all.get(pos..).filter(|rest| !rest.is_empty()) {
             let live = head_at(rest).filter(|head| head.number >= live_from);
-            let whole = live.and_then(|head| match armed(mutant) {
+            let whole = live.and_then(|head| match active() {
                 Some(Mutant::ReplayTorn) => Some((head, rest.get(HEAD_BYTES..head.size())?)),
                 _ => Some((head, head.body(rest)?)),
             });

@@ -37,8 +37,16 @@ fn with_files<T>(files: &[(&str, Vec<u8>)], test: impl AsyncFnOnce(&SimEnv) -> T
     env.node().run(body).expect("nobody ends the node")
 }
 
-async fn replay(env: &SimEnv, mutant: Option<Mutant>) -> Result<u64, io::ErrorKind> {
-    recover(env, "/data".as_ref(), mutant).await.map(|it| it.bytes).map_err(|error| error.kind())
+/// Replays all journals. Damage is an error once, as for a store that acknowledges it.
+async fn replay(env: &SimEnv) -> Result<u64, io::ErrorKind> {
+    let data = "/data".as_ref();
+    let outcome = recover(env, data, WINDOW_BYTES_MAX, |_| true).await.map_err(|it| it.kind())?;
+    acknowledge_loss(env, data, &outcome.damaged).await.unwrap();
+    if outcome.damaged.is_empty() {
+        Ok(outcome.replayed.bytes)
+    } else {
+        Err(io::ErrorKind::InvalidData)
+    }
 }
 
 fn segment(env: &SimEnv) -> Vec<u8> {
@@ -48,10 +56,13 @@ fn segment(env: &SimEnv) -> Vec<u8> {
 #[test]
 fn a_journal_without_a_shard_is_replayed_once() {
     for (mutant, second) in [(None, 0), (Some(Mutant::ReviveJournal), 1)] {
-        with_files(&[(HEADER, header(1)), (PART, frame(1, 1))], async |env| {
-            assert_eq!([replay(env, mutant).await, replay(env, mutant).await], [Ok(1), Ok(second)]);
-            assert_eq!(env.node().disk().files().len() == 1, mutant.is_none());
-        });
+        let run = || {
+            with_files(&[(HEADER, header(1)), (PART, frame(1, 1))], async |env| {
+                assert_eq!([replay(env).await, replay(env).await], [Ok(1), Ok(second)]);
+                assert_eq!(env.node().disk().files().len() == 1, mutant.is_none());
+            })
+        };
+        crate::mutants::with(mutant, run);
     }
 }
 
@@ -59,7 +70,7 @@ fn a_journal_without_a_shard_is_replayed_once() {
 fn only_live_frames_are_replayed() {
     let part = [frame(3, 3), frame(4, 3), frame(2, 1)].concat();
     with_files(&[(HEADER, header(3)), (PART, part)], async |env| {
-        assert_eq!((replay(env, None).await, segment(env)), (Ok(2), vec![0, 0, 0, 3, 4]));
+        assert_eq!((replay(env).await, segment(env)), (Ok(2), vec![0, 0, 0, 3, 4]));
     });
 }
 
@@ -69,8 +80,8 @@ fn a_damaged_frame_before_a_valid_one_is_lost_data_and_the_last_one_is_torn() {
         let mut part = [frame(1, 1), frame(2, 1), frame(3, 1)].concat();
         part[damaged * BLOCK_ALIGN + byte] ^= 1;
         with_files(&[(HEADER, header(1)), (PART, part)], async |env| {
-            let first = replay(env, None).await;
-            assert_eq!(replay(env, None).await, Ok(0), "it is reported once");
+            let first = replay(env).await;
+            assert_eq!(replay(env).await, Ok(0), "it is reported once");
             (first, segment(env))
         })
     };
@@ -89,8 +100,8 @@ fn an_unreadable_frame_is_lost_data_wherever_it_is() {
         with_files(&[(HEADER, header(1)), (PART, part)], async |env| {
             env.sync_volume("/data".as_ref()).await.unwrap();
             assert!(env.node().disk().spoil(PART.as_ref(), bad * BLOCK_ALIGN as u64));
-            assert_eq!(replay(env, None).await, Err(io::ErrorKind::InvalidData));
-            assert_eq!((replay(env, None).await, segment(env)), (Ok(0), rest));
+            assert_eq!(replay(env).await, Err(io::ErrorKind::InvalidData));
+            assert_eq!((replay(env).await, segment(env)), (Ok(0), rest));
         });
     }
 }
@@ -99,9 +110,8 @@ fn an_unreadable_frame_is_lost_data_wherever_it_is() {
 fn a_loss_is_reported_until_it_is_acknowledged() {
     with_files(&[(HEADER, header(1)), (PART, frame(2, 1))], async |env| {
         for expected in [1, 1, 0] {
-            let outcome = recover_some(env, "/data".as_ref(), (None, WINDOW_BYTES_MAX), |_| true)
-                .await
-                .unwrap();
+            let outcome =
+                recover(env, "/data".as_ref(), (None, WINDOW_BYTES_MAX), |_| true).await.unwrap();
             assert_eq!(outcome.damaged.len(), expected);
             if outcome.replayed.bytes == 0 {
                 acknowledge_loss(env, "/data".as_ref(), &outcome.damaged).await.unwrap();
@@ -113,7 +123,7 @@ fn a_loss_is_reported_until_it_is_acknowledged() {
 #[test]
 fn a_missing_buffered_frame_is_no_damage() {
     let files = [(HEADER, header(1)), ("/data/journal/3.buffered.1", frame(2, 1))];
-    with_files(&files, async |env| assert_eq!(replay(env, None).await, Ok(1)));
+    with_files(&files, async |env| assert_eq!(replay(env).await, Ok(1)));
 }
 
 #[test]
@@ -124,7 +134,7 @@ fn a_journal_of_version_1_is_replayed() {
         file.extend(frame(number, live_from));
     }
     with_files(&[(HEADER, file)], async |env| {
-        assert_eq!((replay(env, None).await, segment(env)), (Ok(4), vec![0, 0, 0, 0, 4, 5, 6, 7]));
+        assert_eq!((replay(env).await, segment(env)), (Ok(4), vec![0, 0, 0, 0, 4, 5, 6, 7]));
         assert_eq!(env.node().disk().files(), [SEGMENT]);
     });
 }
@@ -136,12 +146,12 @@ fn a_journal_that_is_not_understood_stays_where_it_is() {
     for header in [newer, vec![0; 36]] {
         with_files(&[(HEADER, header), (PART, frame(1, 1))], async |env| {
             for _ in 0..2 {
-                assert_eq!(replay(env, None).await, Err(io::ErrorKind::InvalidData));
+                assert_eq!(replay(env).await, Err(io::ErrorKind::InvalidData));
             }
         });
     }
     // A journal that was being created when the process ended has no header, and no part.
     with_files(&[(HEADER, vec![0; 36])], async |env| {
-        assert_eq!((replay(env, None).await, env.node().disk().files().len()), (Ok(0), 1));
+        assert_eq!((replay(env).await, env.node().disk().files().len()), (Ok(0), 1));
     });
 }

@@ -10,6 +10,7 @@ use crate::batch::Batch;
 use crate::env::{Env, File, Open};
 use crate::ids::Offset;
 use crate::log::{Inner, Mutant};
+use crate::mutants::is_active;
 use crate::segment::index::Index;
 use crate::segment::markers::Ended;
 use crate::segment::offset_gaps::{KnownGaps, OffsetGaps};
@@ -146,7 +147,7 @@ impl<E: Env> Part<E> {
         if !self.buffer.is_empty() {
             self.write().await?;
         }
-        if !log.shared.bounds.has(Mutant::SwapUnsynced) {
+        if !is_active(Mutant::SwapUnsynced) {
             self.open.sync().await?;
         }
         let segment = Segment::new(self.base, size);

@@ -12,6 +12,7 @@ use crate::env::Env;
 use crate::ids::{Offset, ProducerId};
 use crate::log::walk::Access;
 use crate::log::{Mutant, ReadError};
+use crate::mutants::is_active;
 use crate::segment::markers::Ended;
 
 impl<E: Env> Round<'_, E> {
@@ -42,8 +43,7 @@ impl<E: Env> Round<'_, E> {
         dirty.to = ends().rfind(|end| *end <= rest).unwrap_or(first_end);
         let mut open = self.undecided(&aborts, *dirty).await?;
         let note = |ended: &Ended| {
-            if open.remove(&ended.producer) && !self.log.shared.bounds.has(Mutant::ForgetLateAborts)
-            {
+            if open.remove(&ended.producer) && !is_active(Mutant::ForgetLateAborts) {
                 aborts.note(ended);
             }
             !open.is_empty()

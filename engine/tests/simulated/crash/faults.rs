@@ -67,8 +67,8 @@ fn flip(world: &World, all: &[Standing], random: &Random) -> Option<(String, u64
 }
 
 /// After a quiet end, one bit of what is stored flips.
-pub fn rot(seed: u64, mutant: Option<Mutant>) -> Kept {
-    let world = World::new(seed, mutant);
+pub fn rot(seed: u64) -> Kept {
+    let world = World::new(seed);
     let random = Random::new(seed, Stream::Workload, 2_000);
     world.live(STEPS)?;
     world.rest();
@@ -154,8 +154,8 @@ async fn each_batch(log: &Log<SimEnv>, promise: &Promise, hit: Option<(&Standing
 }
 
 /// A write, a sync or something else fails while the log works.
-pub fn fail(seed: u64, mutant: Option<Mutant>) -> Kept {
-    fail_in(seed, World::new(seed, mutant))
+pub fn fail(seed: u64) -> Kept {
+    fail_in(seed, World::new(seed))
 }
 
 fn fail_in(seed: u64, world: World) -> Kept {
@@ -257,8 +257,8 @@ pub fn fail_to_recover(seed: u64, world: World) -> Kept {
 }
 
 /// The device fills up, in the middle of whatever, and is emptied again.
-pub fn fill(seed: u64, mutant: Option<Mutant>) -> Kept {
-    fill_in(seed, World::new(seed, mutant))
+pub fn fill(seed: u64) -> Kept {
+    fill_in(seed, World::new(seed))
 }
 
 fn fill_in(seed: u64, world: World) -> Kept {
@@ -317,8 +317,8 @@ fn fill_in(seed: u64, world: World) -> Kept {
 }
 
 /// The process runs out of file descriptors for a while.
-pub fn starve(seed: u64, mutant: Option<Mutant>) -> Kept {
-    starve_in(seed, World::new(seed, mutant))
+pub fn starve(seed: u64) -> Kept {
+    starve_in(seed, World::new(seed))
 }
 
 fn starve_in(seed: u64, world: World) -> Kept {
@@ -434,34 +434,34 @@ impl Life {
 
 #[test]
 fn rot_is_reported_or_rebuilt() {
-    each_seed(SEEDS, |seed| rot(seed, None));
+    each_seed(SEEDS, |seed| rot(seed));
 }
 
 #[test]
 fn a_failed_device_acknowledges_nothing() {
-    each_seed(SEEDS, |seed| fail(seed, None));
+    each_seed(SEEDS, |seed| fail(seed));
 }
 
 #[test]
 fn a_recovery_does_not_trust_the_page_cache() {
-    each_seed(SEEDS, |seed| fail_to_recover(seed, World::new(seed, None)));
-    each_seed(SEEDS / 4, |seed| fail_to_recover(seed, World::deferring(seed, None)));
+    each_seed(SEEDS, |seed| fail_to_recover(seed, World::new(seed)));
+    each_seed(SEEDS / 4, |seed| fail_to_recover(seed, World::deferring(seed)));
 }
 
 #[test]
 fn a_full_device_costs_only_what_was_not_written() {
-    each_seed(SEEDS, |seed| fill(seed, None));
+    each_seed(SEEDS, |seed| fill(seed));
 }
 
 #[test]
 fn a_lack_of_descriptors_costs_only_time() {
-    each_seed(SEEDS, |seed| starve(seed, None));
+    each_seed(SEEDS, |seed| starve(seed));
 }
 
 #[test]
 fn compaction_on_a_bad_device_loses_nothing() {
     for run in [fail_in, fill_in, starve_in] {
-        each_seed(SEEDS / 4, |seed| run(seed, World::compacting(seed, None)));
-        each_seed(SEEDS / 4, |seed| run(seed, World::splitting(seed, None)));
+        each_seed(SEEDS / 4, |seed| run(seed, World::compacting(seed)));
+        each_seed(SEEDS / 4, |seed| run(seed, World::splitting(seed)));
     }
 }

@@ -2,7 +2,6 @@
 
 use engine::env::sim::{End, seeds};
 use engine::log::Mutant;
-use engine::mutants;
 use engine::store::StoreMutant;
 
 use super::promise::Kept;
@@ -10,7 +9,7 @@ use super::workload::World;
 use super::{crash_each, crash_everywhere, faults};
 
 /// Runs one seed with a mutant.
-type Scenario = fn(u64, Option<Mutant>) -> Kept;
+type Scenario = fn(u64) -> Kept;
 
 /// The scenario that should catch a mutant.
 fn scenario(mutant: Mutant) -> Scenario {
@@ -38,45 +37,41 @@ fn scenario(mutant: Mutant) -> Scenario {
         | Mutant::AnswerUnwritten
         | Mutant::FlushUnwritten
         | Mutant::JournalOvertakesBulk
-        | Mutant::ForgetAborted => |seed, mutant| crash_everywhere(seed, mutant).map(drop),
+        | Mutant::ForgetAborted => |seed| crash_everywhere(seed).map(drop),
         Mutant::SwapUnsynced
         | Mutant::SwapForwards
         | Mutant::RemoveMarksEarly
         | Mutant::CleanUnknown
         | Mutant::CleanActive
-        | Mutant::ForgetHoles => {
-            |seed, mutant| crash_each(seed, &|seed| World::compacting(seed, mutant)).map(drop)
-        }
+        | Mutant::ForgetHoles => |seed| crash_each(seed, &|seed| World::compacting(seed)).map(drop),
         // These need many rounds of compaction, and no crash at a certain step.
-        Mutant::RemoveMarkersEarly | Mutant::ForgetLateAborts | Mutant::CleanForAborted => {
-            |seed, mutant| {
-                let world = World::compacting(seed, mutant);
-                world.live(5 * world.steps)?;
-                world.after(End::Kill)
-            }
-        }
+        Mutant::RemoveMarkersEarly | Mutant::ForgetLateAborts | Mutant::CleanForAborted => |seed| {
+            let world = World::compacting(seed);
+            world.live(5 * world.steps)?;
+            world.after(End::Kill)
+        },
         // It shows only in a truncation that removes three segments.
-        Mutant::CutForwards => |seed, mutant| {
+        Mutant::CutForwards => |seed| {
             let make = |seed| {
-                let mut world = World::truncating(seed, mutant);
+                let mut world = World::truncating(seed);
                 (world.steps, world.config.segment_bytes) = (20, 300);
                 world
             };
             crash_each(seed, &make).map(drop)
         },
-        Mutant::ForgetCut => |seed, mutant| {
+        Mutant::ForgetCut => |seed| {
             let make = |seed| {
-                let mut world = World::truncating(seed, mutant);
+                let mut world = World::truncating(seed);
                 world.closes_journal = true;
                 world
             };
             crash_each(seed, &make).map(drop)
         },
         Mutant::CutUnsynced | Mutant::KeepCutEpochs => {
-            |seed, mutant| crash_each(seed, &|seed| World::truncating(seed, mutant)).map(drop)
+            |seed| crash_each(seed, &|seed| World::truncating(seed)).map(drop)
         }
         Mutant::SplitUnannounced => {
-            |seed, mutant| crash_each(seed, &|seed| World::splitting(seed, mutant)).map(drop)
+            |seed| crash_each(seed, &|seed| World::splitting(seed)).map(drop)
         }
         Mutant::IgnoreFailedSync => faults::fail,
         Mutant::BlameDevice => faults::starve,
@@ -88,26 +83,23 @@ fn scenario(mutant: Mutant) -> Scenario {
 fn mutants_are_caught() {
     for mutant in Mutant::ALL {
         let run = scenario(mutant);
-        seeds::catch(mutant, |seed, mutant| run(seed, mutant).map_err(|broken| broken.to_string()));
+        seeds::catch(mutant, |seed| run(seed).map_err(|broken| broken.to_string()));
     }
     for &wanted in StoreMutant::OF_CRASHES {
-        seeds::catch(wanted, |seed, mutant| {
+        seeds::catch(wanted, |seed| {
             let make = |seed| match wanted {
                 StoreMutant::ForgetUnsynced => World::deferring_replica(seed),
-                _ => World::deferring(seed, None),
+                _ => World::deferring(seed),
             };
-            let run = || crash_each(seed, &make);
-            mutants::with(mutant, run).map_err(|broken| broken.to_string())
+            crash_each(seed, &make).map_err(|broken| broken.to_string())
         });
     }
     for &mutant in StoreMutant::OF_ROUTES {
-        seeds::catch(mutant, |seed, mutant| {
-            let run = || crash_each(seed, &|seed| World::rerouting(seed, None));
-            mutants::with(mutant, run).map_err(|broken| broken.to_string())
+        seeds::catch(mutant, |seed| {
+            crash_each(seed, &|seed| World::rerouting(seed)).map_err(|broken| broken.to_string())
         });
     }
-    seeds::catch(StoreMutant::TrustPageCache, |seed, mutant| {
-        let run = || faults::fail_to_recover(seed, World::new(seed, None));
-        mutants::with(mutant, run).map_err(|broken| broken.to_string())
+    seeds::catch(StoreMutant::TrustPageCache, |seed| {
+        faults::fail_to_recover(seed, World::new(seed)).map_err(|broken| broken.to_string())
     });
 }

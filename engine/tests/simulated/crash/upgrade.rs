@@ -38,6 +38,6 @@ pub fn upgrade(seed: u64, world: World) -> Kept {
 
 #[test]
 fn another_version_brings_nothing_back() {
-    each_seed(1_000, |seed| upgrade(seed, World::new(seed, None)));
-    each_seed(250, |seed| upgrade(seed, World::compacting(seed, None)));
+    each_seed(1_000, |seed| upgrade(seed, World::new(seed)));
+    each_seed(250, |seed| upgrade(seed, World::compacting(seed)));
 }

@@ -67,7 +67,7 @@ pub struct Life {
 }
 
 impl World {
-    pub fn new(seed: u64, mutant: Option<Mutant>) -> World {
+    pub fn new(seed: u64) -> World {
         let sim = Sim::new(seed);
         let node = sim.node();
         let random = sim.workload(0);
@@ -86,7 +86,6 @@ impl World {
             unflushed_bytes_max: random.between(1_000, 9_000),
             direct_read_bytes_min: 1,
             direct_segment_bytes_min: [0, 0, 1_500][seed as usize % 3],
-            mutant,
             ..Bounds::default()
         };
         let mut store = StoreOptions::default();
@@ -95,7 +94,6 @@ impl World {
             batch_bytes_max: random.between(500, 20_000) as usize,
             waiting_bytes_max: 1 << 20,
             linger: Duration::from_micros(random.below(3) * 500),
-            mutant,
         };
         store.write_behind = WriteBehind {
             bulk_bytes: random.between(1_000, 12_000),
@@ -133,10 +131,10 @@ impl World {
     }
 
     /// A store with direct segments, whose writes are deferred for long. Most batches wait as with acks=1.
-    pub fn deferring(seed: u64, mutant: Option<Mutant>) -> World {
-        let mut world = World::new(seed, mutant);
+    pub fn deferring(seed: u64) -> World {
+        let mut world = World::new(seed);
         let StoreOptions { journal, write_behind, io_mode, .. } = &mut world.store;
-        *journal = journal::Limits { part_bytes: journal.part_bytes, mutant, ..Default::default() };
+        *journal = journal::Limits { part_bytes: journal.part_bytes, ..Default::default() };
         *write_behind = WriteBehind { bulk_bytes: write_behind.bulk_bytes, ..Default::default() };
         *io_mode = IoMode::Direct;
         (world.store.routing, world.closes_journal) = (Routing::Measured, false);
@@ -147,12 +145,12 @@ impl World {
 
     /// The same for a replica that takes batches back.
     pub fn deferring_replica(seed: u64) -> World {
-        World { follows: true, ..World::deferring(seed, None) }
+        World { follows: true, ..World::deferring(seed) }
     }
 
     /// A log that changes between the journal and its segments every few batches, on a disk whose writes queue.
-    pub fn rerouting(seed: u64, mutant: Option<Mutant>) -> World {
-        let mut world = World::deferring(seed, mutant);
+    pub fn rerouting(seed: u64) -> World {
+        let mut world = World::deferring(seed);
         let random = world.sim.workload(9_000);
         world.store.routing =
             Routing::Random(Duration::from_micros([0, 200, 2_000][random.below(3) as usize]));
@@ -164,15 +162,15 @@ impl World {
     }
 
     /// A replica whose truncations remove several segments.
-    pub fn truncating(seed: u64, mutant: Option<Mutant>) -> World {
-        let world = World::new(seed, mutant);
+    pub fn truncating(seed: u64) -> World {
+        let world = World::new(seed);
         let config = LogConfig { segment_bytes: 1_500, retention_bytes: None, ..world.config };
         World { config, follows: true, steps: 10, ..world }
     }
 
     /// A log that is compacted: in small segments, with a small map, again and again.
-    pub fn compacting(seed: u64, mutant: Option<Mutant>) -> World {
-        let mut world = World::new(seed, mutant);
+    pub fn compacting(seed: u64) -> World {
+        let mut world = World::new(seed);
         let random = world.sim.workload(6_000);
         world.config = LogConfig {
             compacts: true,
@@ -191,8 +189,8 @@ impl World {
     }
 
     /// The same, where most copies are too long for one segment.
-    pub fn splitting(seed: u64, mutant: Option<Mutant>) -> World {
-        let mut world = World::compacting(seed, mutant);
+    pub fn splitting(seed: u64) -> World {
+        let mut world = World::compacting(seed);
         world.bounds.rewritten_bytes_max = 100 + seed % 4 * 150;
         world
     }

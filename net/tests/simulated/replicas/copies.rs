@@ -159,8 +159,8 @@ fn a_batch_that_waits_is_not_acknowledged_with_one_copy() {
 
 #[test]
 fn mutants_are_caught() {
-    let how = seeds::catch(CopiesMutant::LoneLeaderAcknowledges, |seed, mutant| {
-        engine::mutants::with(mutant, || lose_the_followers_under_a_batch(seed));
+    let how = seeds::catch(CopiesMutant::LoneLeaderAcknowledges, |seed| {
+        lose_the_followers_under_a_batch(seed);
         Ok(())
     });
     assert!(how.contains("AckedHasTwoCopies"), "{how}");

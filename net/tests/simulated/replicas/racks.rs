@@ -115,8 +115,8 @@ fn a_consumer_is_sent_to_its_rack_and_back_when_the_follower_cannot_serve() {
 
 #[test]
 fn a_follower_serves_only_committed_records() {
-    let served = |mutant| {
-        let world = in_racks(1, |options| options.broker.replication.mutant = mutant);
+    let served = || {
+        let world = in_racks(1, |_| ());
         world.sim.run_until(async {
             let ids = world.create(1).await;
             produce_to_all(&world, &ids, -1, b"committed").await;
@@ -130,6 +130,10 @@ fn a_follower_serves_only_committed_records() {
             fetch(&mut world.connect(near, CLIENTS).await, ids[0], 0, from_rack("r2", 0)).await
         })
     };
-    assert_eq!(served(None), Fetched::Batches(1));
-    assert_eq!(served(Some(Mutant::ReadToEnd)), Fetched::Batches(2), "the mutant is caught");
+    assert_eq!(served(), Fetched::Batches(1));
+    assert_eq!(
+        engine::mutants::with(Some(Mutant::ReadToEnd), served),
+        Fetched::Batches(2),
+        "the mutant is caught"
+    );
 }

@@ -180,7 +180,6 @@ impl World {
             .collect();
         let (decider, lives) = (self.decider.clone(), self.lives.clone());
         machine.env().spawn(Queue::Request, async move {
-            node::recover(&shards[0]).await.expect("it works");
             for shard in &shards {
                 shard.prepare().await.expect("there is room");
             }

@@ -16,8 +16,8 @@ use super::{Mutant, Setup};
 const SETTLING: Duration = Duration::from_secs(2);
 const METADATA_LAG_MAX: Duration = Duration::from_secs(1);
 
-fn run(seed: u64, mutant: Option<quorum::Mutant>) -> Result<(), String> {
-    let setup = Setup { mutant: mutant.map(Mutant::Quorum), ..Setup::default() };
+fn run(seed: u64) -> Result<(), String> {
+    let setup = Setup::default();
     let mut worlds = (seed << 8..).map(|seed| World::new(seed, setup));
     let world = worlds
         .find(|world| world.machines.len() == 6 && world.intruder.is_none())
@@ -67,7 +67,7 @@ async fn watch_sessions(world: &World) -> Result<(), String> {
 
 #[test]
 fn an_isolated_controller_harms_no_broker() {
-    seeds::all(seeds::chosen(8), |seed| run(seed, None));
+    seeds::all(seeds::chosen(8), run);
 }
 
 #[test]

@@ -94,12 +94,11 @@ pub struct Numbers {
     pub settings: &'static [(&'static str, &'static str)],
     /// The numbers for tiered storage, if the run has a bucket.
     pub tiers: Option<TierNumbers>,
-    pub mutant: Option<Mutant>,
 }
 
 impl Numbers {
     /// Small ones, so that limits are reached and elections do not take long.
-    pub fn draw(random: &Random, groups: Option<GroupNumbers>, mutant: Option<Mutant>) -> Numbers {
+    pub fn draw(random: &Random, groups: Option<GroupNumbers>) -> Numbers {
         let millis = |low, high| Duration::from_millis(random.between(low, high));
         Numbers {
             cluster: "simulated",
@@ -121,7 +120,6 @@ impl Numbers {
             has_default_minimum: false,
             settings: &[],
             tiers: None,
-            mutant,
         }
     }
 }
@@ -320,32 +318,14 @@ impl Machine {
         let bucket = SimBucket { broker: self.id, is_copy: self.copied.is_some() };
         numbers.tiers.inspect(|tiers| tiers.apply(&mut options, numbers.cluster, bucket));
         options.has_moved = self.copied == Some(true);
-        if let Some(mutant) = numbers.mutant {
-            self.mutate(&mut options, mutant);
+        if let Some(mutant) = engine::mutants::active::<super::intruder::Mutant>() {
+            mutant.apply(self, &mut options.broker.security);
         }
         match &numbers.single {
             Some(limits) => limits.apply(&mut options),
             None => self.join_cluster(&mut options),
         }
         options
-    }
-
-    fn mutate(&self, options: &mut Options, mutant: Mutant) {
-        let broker = &mut options.broker;
-        match mutant {
-            Mutant::Authorizer(mutant) => mutant.apply(self, &mut broker.security),
-            Mutant::Quorum(mutant) => broker.quorum_mutant = Some(mutant),
-            Mutant::Groups(mutant) => broker.groups.mutant = Some(mutant),
-            Mutant::Consumers(mutant) => broker.groups.consumer.mutant = Some(mutant),
-            Mutant::Runtime(mutant) => broker.groups.runtime_mutant = Some(mutant),
-            Mutant::Transactions(mutant) => broker.transactions.machine.mutant = Some(mutant),
-            Mutant::Log(mutant) => {
-                options.bounds.mutant = Some(mutant);
-                options.journal.mutant = Some(mutant);
-            }
-            Mutant::Replication(mutant) => broker.replication.mutant = Some(mutant),
-            Mutant::Controller(mutant) => broker.topics.mutant = Some(mutant),
-        }
     }
 
     fn join_cluster(&self, options: &mut Options) {

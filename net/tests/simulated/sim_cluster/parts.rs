@@ -90,20 +90,6 @@ use world::{Summary, World, run};
 /// Faults and checks that run while the usual clients work.
 pub type Story = for<'a> fn(&'a World) -> Pin<Box<dyn Future<Output = oracle::Kept> + 'a>>;
 
-/// A mutant of any layer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mutant {
-    Log(engine::log::Mutant),
-    Replication(replication::mutant::Mutant),
-    Controller(coordinator::controller::Mutant),
-    Quorum(coordinator::quorum::Mutant),
-    Groups(coordinator::group::Mutant),
-    Consumers(coordinator::group::consumer::Mutant),
-    Runtime(coordinator::runtime::Mutant),
-    Transactions(coordinator::transaction::Mutant),
-    Authorizer(intruder::Mutant),
-}
-
 /// The parts of a run that its seed does not decide.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Setup {
@@ -145,7 +131,6 @@ pub struct Setup {
     pub default_minimum: bool,
     /// More settings for every node of a cluster.
     pub settings: &'static [(&'static str, &'static str)],
-    pub mutant: Option<Mutant>,
     pub is_shown: bool,
 }
 

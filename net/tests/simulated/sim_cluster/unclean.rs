@@ -98,10 +98,8 @@ fn the_longer_log_leads_and_the_former_leader_keeps_the_rest() {
 
 #[test]
 fn mutants_are_caught() {
-    seeds::catch(CutMutant::KeepsOnlyKnownCommits, |seed, mutant| {
-        match engine::mutants::with(mutant, || lose_leader(seed, false)) {
-            (_, kept) if kept == [6, 7, 8] => Ok(()),
-            (_, kept) => Err(format!("LastCopyStays: only {kept:?} are kept")),
-        }
+    seeds::catch(CutMutant::KeepsOnlyKnownCommits, |seed| match lose_leader(seed, false) {
+        (_, kept) if kept == [6, 7, 8] => Ok(()),
+        (_, kept) => Err(format!("LastCopyStays: only {kept:?} are kept")),
     });
 }

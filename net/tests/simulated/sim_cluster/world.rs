@@ -209,7 +209,7 @@ impl World {
         let of_copies = sim.workload(COPY_STREAM);
         let copies = has(&of_copies, 2) || setup.copies || setup.tiers && of_copies.chance(1, 6);
         let is_secure = has(&sim.workload(IDENTITY_STREAM), 3) || setup.identities;
-        let mut numbers = Numbers::draw(&random, groups.clone(), setup.mutant);
+        let mut numbers = Numbers::draw(&random, groups.clone());
         numbers.uneven = setup.uneven.then(|| random.below(u64::MAX));
         numbers.single = setup.is_single.then(|| Limits::draw(&random));
         (numbers.is_secure, numbers.has_racks) = (is_secure, setup.racks);

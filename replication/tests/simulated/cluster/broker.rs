@@ -95,7 +95,7 @@ impl Broker {
         let epoch = self.shared.controller.borrow_mut().register(self.id, false);
         let seen = self.shared.controller.borrow().history.len();
         let notices = Notices::default();
-        let config = ReplicationConfig { mutant: self.shared.mutant, ..config() };
+        let config = config();
         let partition = Partition::open(&env, log, self.id, config, &notices);
         let life = Rc::new(Life {
             id: self.id,

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use engine::mutants::armed;
+use engine::mutants::is_active;
 use engine::time::Instant;
 
 use super::{Cause, FINISHED, Rules, State, Window};
@@ -133,7 +133,7 @@ impl Window {
         if offsets.end > self.end() {
             return Err(Refusal::InvalidRequest("The range reaches past the delivered records."));
         }
-        let is_lax = armed(self.mutant) == Some(Mutant::AnyoneAcknowledges);
+        let is_lax = is_active(Mutant::AnyoneAcknowledges);
         let mut runs = self.runs_from(offsets.start).take_while(|(run, _)| run.start < offsets.end);
         let is_held = runs.all(|(_, entry)| {
             entry.is_held_by(member) || is_lax && matches!(entry.state, State::Acquired { .. })

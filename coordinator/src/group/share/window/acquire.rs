@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use engine::mutants::armed;
+use engine::mutants::{active, is_active};
 use engine::time::Instant;
 
 use super::{Entry, FINISHED, Rules, State, Window};
@@ -109,7 +109,7 @@ impl Window {
 
     /// No batch is begun at or behind this offset.
     pub fn limit(&self, rules: &Rules) -> u64 {
-        match armed(self.mutant) {
+        match active() {
             Some(Mutant::LimitCountsLocks) => self.end() - self.acquired() + rules.record_locks,
             _ => self.start + rules.record_locks,
         }
@@ -159,12 +159,11 @@ impl Window {
     ) -> (Vec<(Range<u64>, Fate)>, Acquisition) {
         let (mut fates, mut acquisition) = (Vec::new(), Acquisition::default());
         let (end, limit) = (self.end(), self.limit(rules));
-        let has = |bug| armed(self.mutant) == Some(bug);
         let (mut at, mut left) = (from.max(self.start), demand.records);
         'batches: for Batch { offsets, kind } in batches {
             let is_delivered = match kind {
-                BatchKind::Records => !has(Mutant::HoleSwallowsBatch) || offsets.start <= at,
-                BatchKind::Aborted => !rules.is_read_committed || has(Mutant::AbortedAreLent),
+                BatchKind::Records => !is_active(Mutant::HoleSwallowsBatch) || offsets.start <= at,
+                BatchKind::Aborted => !rules.is_read_committed || is_active(Mutant::AbortedAreLent),
                 BatchKind::Empty => false,
             };
             let first = at.max(if is_delivered { offsets.start } else { offsets.end });

@@ -1,6 +1,6 @@
 //! The stored form of a window, and its way to the coordinator and back.
 
-use engine::mutants::armed;
+use engine::mutants::{active, is_active};
 
 use super::{Cause, Counts, Entry, FINISHED, State, Window};
 use crate::group::share::Mutant;
@@ -63,13 +63,11 @@ pub struct Save {
 
 impl Window {
     /// The window that the coordinator has opened in `state_epoch`.
-    pub fn open(state_epoch: i64, snapshot: &Snapshot, mutant: Option<Mutant>) -> Window {
+    pub fn open(state_epoch: i64, snapshot: &Snapshot) -> Window {
         let runs = snapshot.runs.iter().map(|&StoredRun { end, state, deliveries }| {
             let state = match state {
                 StoredState::Available => State::Available,
-                StoredState::Archiving(cause)
-                    if armed(mutant) != Some(Mutant::LettersForgotten) =>
-                {
+                StoredState::Archiving(cause) if !is_active(Mutant::LettersForgotten) => {
                     State::Archiving { cause, version: 0 }
                 }
                 StoredState::Archiving(_) | StoredState::Finished => return (end, FINISHED),
@@ -84,7 +82,6 @@ impl Window {
             saved: 0,
             lends_from: 0,
             counts: Counts::default(),
-            mutant,
         };
         window.rewrite::<()>(&[], |_, _, ()| {});
         window
@@ -115,7 +112,7 @@ impl Window {
 
     /// The version up to which acknowledgements may be confirmed.
     pub fn confirmed(&self) -> u64 {
-        match armed(self.mutant) {
+        match active() {
             Some(Mutant::ConfirmedUnsaved) => self.version,
             _ => self.saved,
         }

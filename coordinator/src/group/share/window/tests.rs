@@ -16,7 +16,7 @@ fn at(seconds: u64) -> Instant {
 }
 
 fn empty() -> Window {
-    Window::open(1, &Snapshot::at(0), None)
+    Window::open(1, &Snapshot::at(0))
 }
 
 /// Lends from batches of 20 records, and returns first offset, end and delivery count of each range.
@@ -62,7 +62,7 @@ fn a_start_inside_a_batch_survives_a_reload() {
     assert!(answer(&mut window, "b", (0, 6), Answer::Release).is_ok(), "they are finished");
     let snapshot = Snapshot::from_bytes(&window.unsaved().unwrap().snapshot.to_bytes()).unwrap();
     assert_eq!((snapshot.start, snapshot.finished()), (7, 2));
-    let mut window = Window::open(2, &snapshot, None);
+    let mut window = Window::open(2, &snapshot);
     assert_eq!(lend(&mut window, "b", 1, false), [(7, 9, 1), (9, 10, 2), (10, 12, 1), (14, 20, 1)]);
 }
 
