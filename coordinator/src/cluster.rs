@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use engine::ids::{BrokerEpoch, BrokerId, Offset, PartitionIndex, ProducerId, TopicId};
 
-use crate::records::Record;
 use access::{Access, AccessChange};
 use links::{LinkRecord, Links};
 use map::SharedMap;
@@ -23,9 +22,11 @@ mod broker;
 pub mod features;
 pub mod links;
 pub mod map;
+pub mod names;
 mod partition;
 mod partitions;
 pub mod quota;
+mod record;
 pub mod tiers;
 pub mod usage;
 
@@ -33,6 +34,7 @@ pub use broker::{Broker, DirectoryId, Endpoint, Incarnation};
 pub(crate) use partition::{PARTITION_EPOCH_LEAP, min_isr};
 pub use partition::{Partition, PartitionEpoch, Replicas, nobody};
 pub use partitions::Partitions;
+pub use record::Record;
 
 /// Name of a cluster for its whole life, in Kafka's form: 22 characters of URL-safe base64.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

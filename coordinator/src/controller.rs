@@ -19,10 +19,9 @@ use std::convert::Infallible;
 use engine::ids::Offset;
 use engine::time::Instant;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Record};
 use crate::config::Config;
 use crate::machine::{Machine, Observed, Outcome, Token};
-use crate::records::Record;
 use changes::Changes;
 use sweeps::{Cursor, Task};
 
@@ -41,7 +40,6 @@ mod isr;
 mod links;
 mod liveness;
 mod mutant;
-mod names;
 mod past;
 mod placement;
 mod producer_ids;
@@ -65,7 +63,6 @@ pub use defaults::{Defaults, USUAL_REPLICAS};
 pub use links::{CLIENT_BYTES_MAX, LinkChange, SourceTopic, Transition};
 pub use liveness::Soft;
 pub use mutant::{HealingMutant, Mutant};
-pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name, is_internal};
 pub use past::{Past, RUNS_MAX};
 pub use refusal::{Refusal, Why};
 #[doc(hidden)]

@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use engine::ids::{BrokerId, Offset, PartitionIndex, TopicId};
 
-use crate::cluster::{Broker, Cluster, ClusterId, Overrides, Partition, Topic};
-use crate::records::Record;
+use crate::cluster::{Broker, Cluster, ClusterId, Overrides, Partition, Record, Topic};
 
 pub mod delta;
 

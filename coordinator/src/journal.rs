@@ -18,7 +18,7 @@ use replication::leader::Acks;
 use replication::partition::{Commit, Partition, Refused};
 use replication::{Guard, Isolation, Marker, Verification};
 
-use crate::config::BATCH_BYTES_MAX;
+use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::Stored;
 
 mod loads;

@@ -28,6 +28,8 @@
 //! - No machine reads a clock, draws a random number, waits, or touches a file; all of that is
 //!   in [`journal`], [`runtime`], [`metadata`] and [`quorum`].
 //!
+//! Imports go one way between the modules, in the order that `net/tests/tidy.rs` lists and checks.
+//!
 //! The crate knows nothing of sockets, Kafka's wire protocol or the data in partitions.
 
 pub mod cluster;
@@ -36,6 +38,7 @@ pub mod controller;
 pub mod group;
 pub mod image;
 pub mod journal;
+pub mod limits;
 pub mod link;
 pub mod machine;
 pub mod metadata;

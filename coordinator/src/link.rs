@@ -13,10 +13,8 @@ use regex::{Regex, RegexBuilder};
 
 pub mod groups;
 mod mutant;
-mod note;
 
 pub use mutant::{GroupMutant, Mutant};
-pub use note::Note;
 
 /// The member id under which a link commits offsets. The group refuses it while it has members.
 pub const COPIER: &str = "ringbolt-link";

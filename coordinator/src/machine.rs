@@ -14,8 +14,6 @@ use std::ops::Bound;
 use engine::ids::{Offset, ProducerId};
 use engine::time::{Instant, Timestamp};
 
-use crate::runtime::Mutant;
-
 /// Identifies a request. The driver gives each request a new token. The machine only hands it back,
 /// perhaps much later (a parked request).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

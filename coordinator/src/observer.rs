@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use engine::ids::Offset;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Record};
 use crate::controller::Controller;
 use crate::image::Image;
 use crate::machine::{Machine, Stored};
 use crate::quorum::rebuild::rebuilds_at;
 use crate::quorum::since::{News, Since};
-use crate::records::{DecodeError, Record, snapshot};
+use crate::records::{DecodeError, snapshot};
 
 /// The cluster as of an offset of the metadata log.
 #[derive(Clone, Debug, Default)]

@@ -33,8 +33,8 @@ use engine::wait::Watch;
 use futures_lite::future;
 use replication::partition::{Commit, Lost};
 
-use crate::config::REQUESTS_WAITING_MAX;
 use crate::journal::{InTransaction, Journal, ProposeError, ReplayError};
+use crate::limits::REQUESTS_WAITING_MAX;
 use crate::machine::{Machine, Stored};
 use driver::{Driver, Log, PendingCommit};
 pub use mutant::Mutant;

@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator::cluster::Topic;
-use coordinator::config::REQUEST_RECORDS_BYTES_MAX;
 use coordinator::controller::{self, NewTopic, USUAL_REPLICAS, Why};
 use coordinator::group::config::RECORDS_BYTES_MAX;
 use coordinator::group::partition_of;
 use coordinator::image::delta::Delta;
 use coordinator::journal::Journal;
+use coordinator::limits::REQUEST_RECORDS_BYTES_MAX;
 use coordinator::machine::{Footprint, Machine};
 use coordinator::runtime::{Runtime, Suspended};
 use coordinator::transaction::Transactions;
@@ -23,11 +23,10 @@ use engine::env::Queue;
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 use replication::Partition;
 
-use crate::broker::deadline;
 use crate::broker::decide::ask_controller;
-use crate::broker::errors;
 use crate::broker::routes::Use;
 use crate::broker::shard::Shard;
+use crate::broker::{deadline, errors};
 use crate::config::IMAGE_DEFAULT;
 use crate::config::internal::InternalTopic;
 use crate::env::NetEnv;

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coordinator::controller::is_internal;
+use coordinator::cluster::names::is_internal;
 use engine::ids::{TopicId, TopicPartition};
 use engine::time::Instant;
 use futures_lite::future;

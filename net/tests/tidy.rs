@@ -264,15 +264,39 @@ fn the_files_of_the_broker_use_each_other_one_way() {
 /// The layers of the engine. Its other modules lie below all of them.
 const ENGINE_LAYERS: [&str; 6] = ["segment", "compaction", "cache", "journal", "log", "store"];
 
+/// The layers of the coordinator. Its other modules lie below all of them.
+const COORDINATOR_LAYERS: [&str; 13] = [
+    "cluster",
+    "records",
+    "image",
+    "journal",
+    "runtime",
+    "quorum",
+    "link",
+    "group",
+    "transaction",
+    "config",
+    "controller",
+    "observer",
+    "metadata",
+];
+
 #[test]
-fn the_folders_of_the_engine_use_each_other_one_way() {
-    let graph = imports::graph(&sources(), "engine/src/");
-    assert!(graph["log::journaled"].contains("journal::client"), "uses are found");
-    let layer =
-        |module: &str| ENGINE_LAYERS.iter().position(|it| module.split("::").next() == Some(it));
-    for (from, used) in &graph {
-        let above = used.iter().find(|to| layer(to) > layer(from));
-        assert_eq!(above, None, "{from} uses a later layer");
+fn the_folders_of_the_engine_and_the_coordinator_use_each_other_one_way() {
+    let sources = sources();
+    let crates: [(&str, &[&str], [&str; 2]); 2] = [
+        ("engine/src/", &ENGINE_LAYERS, ["log::journaled", "journal::client"]),
+        ("coordinator/src/", &COORDINATOR_LAYERS, ["controller::topics", "cluster::names"]),
+    ];
+    for (src, layers, [user, used]) in crates {
+        let graph = imports::graph(&sources, src);
+        assert!(graph[user].contains(used), "uses are found");
+        let layer =
+            |module: &str| layers.iter().position(|it| module.split("::").next() == Some(it));
+        for (from, used) in graph.iter().filter(|(from, _)| !from.ends_with("::tests")) {
+            let above = used.iter().find(|to| layer(to) > layer(from));
+            assert_eq!(above, None, "{src}: {from} uses a later layer");
+        }
     }
 }
 

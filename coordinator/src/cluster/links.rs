@@ -15,7 +15,10 @@ use engine::ids::TopicId;
 use super::access::Hidden;
 use super::acl::coded;
 use super::map::SharedMap;
-use crate::link::Note;
+
+mod note;
+
+pub use note::Note;
 
 /// A link: the way to a source cluster, and the choice of its topics and groups.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,13 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{AccessEdit, Controller, Edited, Refusal, Why, features};
-use crate::cluster::Cluster;
 use crate::cluster::access::{Access, AccessChange, Credential, Hidden, Mechanism, Token};
 use crate::cluster::acl::{Acl, CLUSTER_NAME, Filter, ResourceType};
 use crate::cluster::features::ACCESS;
 use crate::cluster::quota::{self, CONNECTION_RATE, Entity, Kind, Value};
+use crate::cluster::{Cluster, Record};
 use crate::machine::Observed;
-use crate::records::Record;
 
 pub(super) mod edit;
 #[cfg(test)]
@@ -21,7 +20,7 @@ mod tests;
 /// Most edits of one request, and most ACLs that it deletes (Kafka's `MAX_RECORDS_PER_USER_OP`).
 const EDITS_MAX: usize = 10_000;
 /// Longest principal, host, resource name, user or client id. With it, the records of any request
-/// fit [`crate::config::BATCH_BYTES_MAX`].
+/// fit [`crate::limits::BATCH_BYTES_MAX`].
 const NAME_BYTES_MAX: usize = 512;
 /// Most ACLs of a cluster; also most SCRAM users, and most entities with quotas.
 const ENTRIES_MAX: usize = 100_000;

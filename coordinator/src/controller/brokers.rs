@@ -12,9 +12,8 @@ use super::{
     rebuild, relocation,
 };
 use crate::cluster::features::{self as levels, FeatureRange, LOST_RECORDS, METADATA_VERSION};
-use crate::cluster::{Broker, Cluster, ClusterId, DirectoryId, Incarnation};
+use crate::cluster::{Broker, Cluster, ClusterId, DirectoryId, Incarnation, Record};
 use crate::machine::{Observed, Token};
-use crate::records::Record;
 
 /// A broker begins an uptime session, fenced; the first one ever also gives the cluster its name.
 /// `None`: a later step replies.

@@ -9,9 +9,8 @@ use super::change::{Candidates, Election, Remedy, Target};
 use super::sweeps::Cursor;
 use super::{Controller, Loss, Rules, durability};
 use crate::cluster::usage::Measure;
-use crate::cluster::{Partition, Topic};
+use crate::cluster::{Partition, Record, Topic};
 use crate::machine::Observed;
-use crate::records::Record;
 
 /// A step of a sweep looks at so many partitions for each that it may change. A change costs far more than that.
 const LOOKS_PER_CHANGE: usize = 32;

@@ -10,18 +10,16 @@ use engine::config::{ConfigError, Kind, setting, setting_of_broker};
 use super::changes::Changes;
 use super::durability::{self, flush_messages};
 use super::topics::{distinct, unknown_topic};
-use super::{
-    Change, ConfigChange, Controller, Defaults, Edit, Refusal, Rules, Why, check_topic_name,
-    features,
-};
+use super::{Change, ConfigChange, Controller, Defaults, Edit, Refusal, Rules, Why, features};
 use crate::cluster::features::{GROUP_SETTINGS, NEWER_SETTINGS, SHARE_VERSION, STREAMS_VERSION};
+use crate::cluster::names::check_topic_name;
 use crate::cluster::usage::Measure;
 use crate::cluster::{
-    DRAINED_ORDERS, NO_GROUP, Overrides, Topic, broker_settings, change_overrides, settings_bytes,
+    DRAINED_ORDERS, NO_GROUP, Overrides, Record, Topic, broker_settings, change_overrides,
+    settings_bytes,
 };
 use crate::group::{NAME_BYTES_MAX, share, streams};
 use crate::machine::Observed;
-use crate::records::Record;
 
 const MINIMUM: &str = "min.insync.replicas";
 
@@ -228,7 +226,8 @@ fn alter_topic(
         let message = "Default topic resources are not allowed.";
         return Err(Refusal::new(Why::RequestInvalid, message));
     }
-    check_topic_name(&change.name)?;
+    check_topic_name(&change.name)
+        .map_err(|message| Refusal::new(Why::TopicNameInvalid, message))?;
     let topic = seen.hard.topic(&change.name);
     let before = topic.map(|topic| topic.overrides.clone()).unwrap_or_default();
     let partitions = topic.map_or(0, |topic| topic.partitions.len());
@@ -240,7 +239,10 @@ fn alter_topic(
     }
     let only_compacts =
         |all: &Overrides| all.get("cleanup.policy").is_some_and(|it| it.trim() == "compact");
-    if super::is_internal(&change.name) && only_compacts(&before) && !only_compacts(&after) {
+    if crate::cluster::names::is_internal(&change.name)
+        && only_compacts(&before)
+        && !only_compacts(&after)
+    {
         let message = "An internal topic needs cleanup.policy=compact, or it loses offsets and transactions, or fills the disk.";
         return Err(Refusal::new(Why::ConfigInvalid, message));
     }

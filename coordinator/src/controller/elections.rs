@@ -7,9 +7,8 @@ use super::changes::Changes;
 use super::comparison::Comparison;
 use super::reports::Reports;
 use super::{Controller, ElectionKind, Refusal, Rules, Why};
-use crate::cluster::{Cluster, Partition};
+use crate::cluster::{Cluster, Partition, Record};
 use crate::machine::Observed;
-use crate::records::Record;
 
 /// The result for each partition.
 type Elected = Vec<(String, PartitionIndex, Result<(), Refusal>)>;

@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use engine::mutants::active;
 
 use super::{Controller, FeatureUpdate, Mutant, Refusal, Registration, UpgradeKind, Why};
-use crate::cluster::Cluster;
 use crate::cluster::features::{
     DEFAULTS_VERSION, FEATURES, FeatureRange, LINK_VERSION, METADATA_VERSION, NO_WAY_BACK,
     SHARE_VERSION, SILENT, TIER_VERSION, feature_named,
 };
+use crate::cluster::{Cluster, Record};
 use crate::machine::Observed;
-use crate::records::Record;
 
 /// A cluster that has no features yet (a new one, or one of an older release) gets those of this
 /// release, as far as its first broker can do them.

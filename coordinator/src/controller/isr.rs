@@ -9,9 +9,8 @@ use super::changes::Changes;
 use super::report::DirState;
 use super::reports::Reports;
 use super::{AlteredPartitions, Controller, IsrChange, Loss, Mutant, Refusal, Rules, Why, brokers};
-use crate::cluster::{Partition, PartitionEpoch};
+use crate::cluster::{Partition, PartitionEpoch, Record};
 use crate::machine::Observed;
-use crate::records::Record;
 
 pub(super) fn alter(
     seen: Observed<'_, Controller>,

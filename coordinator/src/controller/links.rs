@@ -11,16 +11,13 @@ use engine::ids::{LeaderEpoch, TopicId, TopicPartition};
 use super::changes::Changes;
 use super::placement::Position;
 use super::topics::{self, distinct};
-use super::{
-    AlteredMirrors, Controller, MorePartitions, NewTopic, Refusal, Why, check_topic_name,
-    is_internal,
-};
+use super::{AlteredMirrors, Controller, MorePartitions, NewTopic, Refusal, Why};
 use crate::cluster::features::LINK_VERSION;
-use crate::cluster::links::{Link, LinkRecord, Mirror, MirrorState};
-use crate::cluster::{Cluster, Partition, Topic};
-use crate::link::{Note, Pattern};
+use crate::cluster::links::{Link, LinkRecord, Mirror, MirrorState, Note};
+use crate::cluster::names::{check_topic_name, is_internal};
+use crate::cluster::{Cluster, Partition, Record, Topic};
+use crate::link::Pattern;
 use crate::machine::Observed;
-use crate::records::Record;
 
 /// Most links. Each has a thread on one broker, and connections on all.
 const LINKS_MAX: usize = 64;

@@ -18,10 +18,9 @@ use super::sweeps::{Cursor, Sweeps, Task};
 use super::{
     BrokerHeartbeatReply, Controller, HealingMutant, Heartbeat, Mutant, Refusal, access, brokers,
 };
-use crate::cluster::{Broker, BrokerChange, Cluster, Incarnation, Partition};
+use crate::cluster::{Broker, BrokerChange, Cluster, Incarnation, Partition, Record};
 use crate::config::Config;
 use crate::machine::Observed;
-use crate::records::Record;
 
 /// How long a broker that has left still counts in the vote on the time. A remaining broker may be
 /// the one whose clock is wrong.

@@ -83,8 +83,6 @@ impl Mutant {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum HealingMutant {
-    /// A controller keeps the lead although its disk is stalled.
-    StalledControllerLeads,
     /// A stalled or full directory keeps its partitions.
     StalledLeaderStays,
     /// Partitions move to replicas that are just as stalled.

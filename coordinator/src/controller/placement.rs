@@ -198,8 +198,8 @@ impl Ring {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::Record;
     use crate::cluster::{Broker, BrokerChange, DirectoryId, Endpoint, Incarnation};
-    use crate::records::Record;
     use engine::ids::{BrokerEpoch, Offset};
     use std::collections::BTreeSet;
     use std::sync::Arc;

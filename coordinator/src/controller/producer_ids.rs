@@ -4,9 +4,8 @@ use engine::ids::{BrokerEpoch, BrokerId, ProducerId};
 
 use super::brokers::in_session;
 use super::{ProducerIdBlock, Refusal, Why};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Record};
 use crate::config::PRODUCER_ID_BLOCK;
-use crate::records::Record;
 
 pub(super) fn allocate(
     cluster: &Cluster,

@@ -10,9 +10,8 @@ use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
 use super::topics::check_assignment;
 use super::{Controller, Mutant, Reassignment, Refusal, Rules, Why};
-use crate::cluster::Partition;
+use crate::cluster::{Partition, Record};
 use crate::machine::Observed;
-use crate::records::Record;
 
 /// Highest epoch of a partition that clients may reassign. The epochs above are left for elections and
 /// ISR changes.

@@ -9,8 +9,7 @@ use engine::ids::{BrokerEpoch, BrokerId, ProducerId};
 
 use super::{EPOCH_LEAP_MIN, Refusal, Registration, Why, relocation};
 use crate::cluster::features::{FeatureRange, STARTED_UNCLEAN};
-use crate::cluster::{Broker, Cluster, PARTITION_EPOCH_LEAP, Partition};
-use crate::records::Record;
+use crate::cluster::{Broker, Cluster, PARTITION_EPOCH_LEAP, Partition, Record};
 
 /// More producer ids than a lost log can have given out. A broker takes 1,000 at a time.
 const PRODUCER_ID_LEAP: i64 = 1_000_000_000_000;

@@ -10,9 +10,8 @@ use engine::mutants::is_active;
 use super::{Controller, HealingMutant, Refusal, Registration, Soft, Why, features};
 use crate::cluster::features::{GROUP_SETTINGS, HAS_BUCKET, HAS_MOVED};
 use crate::cluster::tiers::{READ_ONLY, TierMutant, is_tiered};
-use crate::cluster::{Broker, Cluster, DirectoryId, broker_settings};
+use crate::cluster::{Broker, Cluster, DirectoryId, Record, broker_settings};
 use crate::machine::Observed;
-use crate::records::Record;
 
 /// The least that broker epochs leap by. A leader refuses a follower whose epoch is so far ahead of its own metadata.
 pub const EPOCH_LEAP_MIN: i64 = 1 << 20;

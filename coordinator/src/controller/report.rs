@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
 
-use super::wire::plain::{Plain, layout};
 use crate::quorum::layout::{after_seal, seal, unseal};
+use crate::records::plain::{Plain, layout};
 
 const MAGIC: &[u8; 4] = b"RBch";
 const VERSION: u32 = 1;

@@ -18,9 +18,8 @@ use super::comparison::Comparison;
 use super::report::{DirState, Report};
 use super::sweeps::{Cursor, Sweeps, Task};
 use super::{Controller, HealingMutant, Rules};
-use crate::cluster::{Cluster, Partition};
+use crate::cluster::{Cluster, Partition, Record};
 use crate::machine::Observed;
-use crate::records::Record;
 
 /// Longest pause between two scans of all partitions for a broker that stays sick.
 const SCAN_PAUSE_MAX: Duration = Duration::from_secs(2);

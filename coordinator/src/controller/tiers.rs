@@ -10,12 +10,12 @@ use engine::mutants::is_active;
 
 use super::placement::Position;
 use super::topics::{self, unknown_topic};
-use super::{Controller, NewTopic, Refusal, TopicRef, Why, is_internal};
+use super::{Controller, NewTopic, Refusal, TopicRef, Why};
 use crate::cluster::features::{COMPACTS_BY_DEFAULT, HAS_BUCKET, TIER_VERSION};
+use crate::cluster::names::is_internal;
 use crate::cluster::tiers::{REMOTE_STORAGE, Tier, TierMutant, TierRecord, is_on, is_tiered};
-use crate::cluster::{Cluster, Overrides, Partition, Topic};
+use crate::cluster::{Cluster, Overrides, Partition, Record, Topic};
 use crate::machine::Observed;
-use crate::records::Record;
 
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 const POLICY: &str = "cleanup.policy";

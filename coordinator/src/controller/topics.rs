@@ -10,11 +10,11 @@ use super::placement::Position;
 use super::random::Random;
 use super::{
     Controller, CreatedTopic, Defaults, Deletion, MorePartitions, NewTopic, Refusal, Rules,
-    TopicRef, Why, check_topic_name, configs, is_internal, links, placement,
+    TopicRef, Why, configs, links, placement,
 };
-use crate::cluster::{Cluster, Overrides, Partition, Topic, unify};
+use crate::cluster::names::{check_topic_name, is_internal};
+use crate::cluster::{Cluster, Overrides, Partition, Record, Topic, unify};
 use crate::machine::Observed;
-use crate::records::Record;
 
 /// The name of Kafka's own metadata log, which no client may create.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -135,7 +135,7 @@ fn create_one(
         let message = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
         return Err(Refusal::new(Why::RequestInvalid, message));
     }
-    check_topic_name(&new.name)?;
+    check_topic_name(&new.name).map_err(|message| Refusal::new(Why::TopicNameInvalid, message))?;
     if seen.hard.topic(&new.name).is_some() {
         let message = format!("Topic '{}' already exists.", new.name);
         return Err(Refusal::new(Why::TopicExists, message));

@@ -20,9 +20,8 @@ use crate::cluster::Incarnation;
 use crate::cluster::usage::Owner;
 use crate::quorum::SealError;
 use crate::quorum::layout::{after_seal, seal, unseal};
-use plain::Plain;
+use crate::records::plain::Plain;
 
-pub(crate) mod plain;
 mod reply;
 mod request;
 

@@ -23,15 +23,15 @@ use engine::wait::Watch;
 use futures_lite::future;
 
 use super::published::Published;
-use crate::cluster::Cluster;
 use crate::cluster::features::METADATA_VERSION;
-use crate::config::{BATCH_BYTES_MAX, Config};
+use crate::cluster::{Cluster, Record};
+use crate::config::Config;
 use crate::controller::{AccessEdit, Controller, LinkChange, Reply, Request, Soft};
 use crate::journal;
+use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::Machine;
 use crate::quorum::types::{Decided, count_of};
 use crate::quorum::{Changes, ProposeError, Quorum, Room, Turn};
-use crate::records::Record;
 use crate::runtime::driver::{Driver, Log, PendingCommit};
 use crate::runtime::{Answer, RequestError};
 

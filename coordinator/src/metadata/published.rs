@@ -6,12 +6,12 @@ use std::sync::Arc;
 use engine::ids::{BrokerId, Offset};
 use engine::wait::{Closed, Watch};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Record};
 use crate::controller::Controller;
 use crate::image::Image;
 use crate::machine::{Machine, Stored};
 use crate::quorum::{LazySnapshot, Memory};
-use crate::records::{Record, snapshot};
+use crate::records::snapshot;
 
 /// Every entry that is committed, applied; nothing else.
 pub(super) struct Published {

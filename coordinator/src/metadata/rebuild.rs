@@ -8,13 +8,13 @@ use engine::env::Env;
 use engine::ids::{BrokerId, Offset};
 use engine::time::Timestamp;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Record};
 use crate::controller;
 use crate::image::Image;
 use crate::observer::{ObserveError, Observer};
 use crate::quorum::rebuild::StoredLog;
 use crate::quorum::{OpenError, Options};
-use crate::records::{Record, snapshot};
+use crate::records::snapshot;
 
 /// Why a controller's directory cannot begin a quorum.
 #[derive(Debug, thiserror::Error)]

@@ -42,6 +42,8 @@ pub enum Mutant {
     BelieveTwins,
     /// A rebuilt quorum lets the controllers that it has given up go on.
     ForgetLostVoters,
+    /// A controller keeps the lead although its disk is stalled.
+    StalledControllerLeads,
 }
 
 impl Mutant {

@@ -6,8 +6,7 @@ use engine::mutants::is_active;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 
-use super::{Memory, Progress, Quorum};
-use crate::controller::HealingMutant;
+use super::{Memory, Mutant, Progress, Quorum};
 
 /// An election timeout has so many slots. The voters take turns at them, so that they do not split the votes.
 const SLOTS: u32 = 10;
@@ -29,7 +28,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         let inner = &self.0;
         if !inner.receiving.is_stalled.get()
             || self.has_resigned()
-            || is_active(HealingMutant::StalledControllerLeads)
+            || is_active(Mutant::StalledControllerLeads)
         {
             return;
         }

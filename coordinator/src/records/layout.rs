@@ -9,11 +9,9 @@ use engine::ids::{
 };
 use rkyv::api::high::{HighDeserializer, HighSerializer, HighValidator};
 use rkyv::bytecheck::CheckBytes;
-use rkyv::rancor;
 use rkyv::util::AlignedVec;
-use rkyv::{Archive, Deserialize, Serialize};
+use rkyv::{Archive, Deserialize, Serialize, rancor};
 
-use super::Record;
 use super::layout_access::AccessChangeV1;
 use super::layout_links::LinkRecordV1;
 use super::layout_tiers::TierRecordV1;
@@ -23,10 +21,10 @@ use super::layout_v2::{
 };
 use crate::cluster::usage::{Owner, Part};
 use crate::cluster::{
-    Broker, ClusterId, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch, Replicas,
-    Topic,
+    Broker, ClusterId, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch, Record,
+    Replicas, Topic,
 };
-use crate::controller::wire::plain::Plain;
+use crate::records::plain::Plain;
 
 /// Declares the types: for each its number, its versions, the struct of each version, and the
 /// `metadata.version` from which on it may be written: that of the first release that reads it.

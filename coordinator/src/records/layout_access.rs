@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::Record;
+use crate::cluster::Record;
 use crate::cluster::access::{AccessChange, Credential, Hidden, Mechanism, Token};
 use crate::cluster::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use crate::cluster::quota::{Entity, Value};
-use crate::controller::wire::plain::{Plain, layout, wraps};
+use crate::records::plain::{Plain, layout, wraps};
 
 wraps! {
     Operation = i8: |it| *it as i8, |code| Self::of_code(code).ok_or("no such operation")?;

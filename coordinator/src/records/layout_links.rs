@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::Record;
+use crate::cluster::Record;
 use crate::cluster::links::{Link, LinkRecord, Mirror, MirrorState};
-use crate::controller::wire::plain::{Plain, layout, wraps};
+use crate::records::plain::{Plain, layout, wraps};
 
 wraps! {
     MirrorState = i8: |it| *it as i8, |code| Self::of_code(code).ok_or("no such mirror state")?;

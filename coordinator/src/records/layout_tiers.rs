@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Record, layout};
+use super::layout;
+use crate::cluster::Record;
 use crate::cluster::tiers::{Tier, TierRecord};
-use crate::controller::wire::plain::{Plain, layout, wraps};
+use crate::records::plain::{Plain, layout, wraps};
 
 wraps! {
     Arc<Tier> = TierV1: |tier| Tier::plain(tier), |tier| Arc::new(Tier::of(tier)?);

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
 
-use super::Record;
 use super::layout::{numbers, replicas};
 use crate::cluster::features::FeatureRange;
 use crate::cluster::{
-    Broker, BrokerChange, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch, Replicas,
-    Topic, nobody,
+    Broker, BrokerChange, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch, Record,
+    Replicas, Topic, nobody,
 };
 
 /// A broker, in records and snapshots.

@@ -25,7 +25,7 @@ use super::layout_tiers::TierRecordV1;
 use super::layout_v2::{BrokerV2, TopicV2};
 use crate::cluster::features::{GROUP_SETTINGS, METADATA_VERSION};
 use crate::cluster::{Broker, Cluster, ClusterId, DeletedTopic, Overrides, Parts, Topic};
-use crate::controller::wire::plain::Plain;
+use crate::records::plain::Plain;
 
 const MAGIC: &[u8; 8] = b"ringmeta";
 /// The newest layout; all up to it are read. A layout is written only when every node can read it.

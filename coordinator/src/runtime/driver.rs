@@ -20,8 +20,8 @@ use engine::wait::Watch;
 use futures_lite::future;
 
 use super::{Answer, Mutant, RequestError};
-use crate::config::{ANSWERS_AT_ONCE_MAX, REQUESTS_WAITING_MAX};
 use crate::journal::ProposeError;
+use crate::limits::{ANSWERS_AT_ONCE_MAX, REQUESTS_WAITING_MAX};
 use crate::machine::{Machine, Moment, Observed, Outcome, Token};
 
 /// The pause between two slices of replies, in which the reactor runs.

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinator::config::BATCH_BYTES_MAX;
 use coordinator::group::request::*;
 use coordinator::group::{GroupConfig, Groups};
 use coordinator::journal::{Journal, ProposeError};
+use coordinator::limits::BATCH_BYTES_MAX;
 use coordinator::runtime::{RequestError, Runtime};
 use engine::Store;
 use engine::batch::{BatchBuilder, Marker, NewRecord, Producer, check_trusted};

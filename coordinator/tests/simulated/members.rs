@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinator::cluster::features::{FeatureRange, METADATA_VERSION};
-use coordinator::cluster::{Cluster, ClusterId, DirectoryId};
+use coordinator::cluster::{Cluster, ClusterId, DirectoryId, Record};
 use coordinator::config::Config;
 use coordinator::controller::{
     Assignment, Change, Edit, ElectionKind, FeatureUpdate, IsrChange, Loss, MorePartitions,
@@ -11,7 +11,7 @@ use coordinator::controller::{
 };
 use coordinator::image::Image;
 use coordinator::image::delta::Delta;
-use coordinator::records::{Record, snapshot};
+use coordinator::records::snapshot;
 use engine::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 
 use crate::controller::alone::*;

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinator::config::{ANSWERS_AT_ONCE_MAX, BATCH_BYTES_MAX, REQUESTS_WAITING_MAX};
 use coordinator::journal::{Journal, ProposeError};
+use coordinator::limits::{ANSWERS_AT_ONCE_MAX, BATCH_BYTES_MAX, REQUESTS_WAITING_MAX};
 use coordinator::machine::{Machine, Observed, Outcome, Stored, Token};
 use coordinator::runtime::{RequestError, Runtime};
 use engine::Store;

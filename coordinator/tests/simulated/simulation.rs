@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use checker::{History, Shard};
 use coordinator::cluster::usage::Owner;
-use coordinator::cluster::{Cluster, Incarnation};
+use coordinator::cluster::{Cluster, Incarnation, Record};
 use coordinator::config::Config;
 use coordinator::controller::{Change, ConfigChange, Edit, Heartbeat, NewTopic, Request};
 use coordinator::image::Image;
 use coordinator::image::delta::Delta;
-use coordinator::records::{Record, snapshot};
+use coordinator::records::snapshot;
 use engine::env::sim::Random;
 use engine::ids::{BrokerId, LeaderEpoch, Offset, TopicId};
 

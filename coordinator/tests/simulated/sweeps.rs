@@ -1,12 +1,11 @@
 //! Brokers come and go in bounded steps, and anything may happen between two of them.
 
-use coordinator::cluster::{DirectoryId, Incarnation, Partition};
+use coordinator::cluster::{DirectoryId, Incarnation, Partition, Record};
 use coordinator::config::Config;
 use coordinator::controller::{
     Controller, HealingMutant, Heartbeat, IsrChange, Loss, Registration, Reply, Request, Soft,
 };
 use coordinator::machine::{Machine, Token};
-use coordinator::records::Record;
 use engine::ids::{BrokerId, Offset, TopicPartition};
 
 use crate::controller::alone::{Alone, registration, topic};

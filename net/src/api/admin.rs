@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coordinator::cluster::Partition;
-use coordinator::cluster::{Broker, Endpoint};
-pub(crate) use coordinator::controller::is_internal;
-use coordinator::controller::{Refusal, Reply, Request, TOPIC_NAME_BYTES_MAX};
+use coordinator::cluster::names::TOPIC_NAME_BYTES_MAX;
+pub(crate) use coordinator::cluster::names::is_internal;
+use coordinator::cluster::{Broker, Endpoint, Partition};
+use coordinator::controller::{Refusal, Reply, Request};
 use coordinator::image::Image;
 use engine::ids::{PartitionIndex, TopicPartition};
 

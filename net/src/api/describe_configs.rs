@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::cluster::names::check_topic_name;
 use coordinator::cluster::{Overrides, Topic};
-use coordinator::controller::check_topic_name;
 use coordinator::group::consumer::times::{self, Own};
 use coordinator::group::{share, streams};
 use coordinator::image::Image;
@@ -21,8 +21,7 @@ use super::loggers;
 use crate::broker::errors;
 use crate::broker::shard::{Options, Shard};
 use crate::config::dynamic::{self, Dynamic};
-use crate::config::topic as topic_config;
-use crate::config::{Shown, Source, copies, log, settings, trust};
+use crate::config::{Shown, Source, copies, log, settings, topic as topic_config, trust};
 use crate::env::NetEnv;
 use crate::wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse, Entry, RESOURCE_BROKER,
@@ -479,8 +478,7 @@ fn find(
     let invalid = |message| Err((ErrorCode::InvalidRequest, message));
     match resource.resource_type {
         RESOURCE_TOPIC => {
-            check_topic_name(name)
-                .map_err(|refusal| (errors::of_refusal(refusal.why), refusal.message))?;
+            check_topic_name(name).map_err(|message| (ErrorCode::InvalidTopic, message))?;
             match image.topic(name) {
                 Some(topic) => Ok(topic_settings(sources, topic)),
                 None => Err((ErrorCode::UnknownTopicOrPartition, String::new())),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
-use coordinator::controller::TOPIC_NAME_BYTES_MAX;
+use coordinator::cluster::names::TOPIC_NAME_BYTES_MAX;
 use engine::ids::{LeaderEpoch, TopicId};
 use engine::time::Instant;
 use engine::wait::Watch;
@@ -18,13 +18,12 @@ use futures_lite::future;
 use smallvec::SmallVec;
 
 use super::context::{Client, Policy, RequestContext};
-use crate::broker::deadline;
-use crate::broker::errors;
 use crate::broker::fetch_session::{Key, Plan, SessionError, TopicKey, Want};
 use crate::broker::queues::{Place, Work};
 use crate::broker::read::{self, Found, Reader, SlotRead};
 use crate::broker::ready_set::Urgency;
 use crate::broker::shard::Shard;
+use crate::broker::{deadline, errors};
 use crate::config::admin::CONSOLE_CLIENT_ID;
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};

@@ -7,12 +7,11 @@ use std::time::Duration;
 use coordinator::cluster::Topic;
 use coordinator::cluster::access::Hidden;
 use coordinator::cluster::acl::{Operation, Resource};
-use coordinator::cluster::links::{Link, Mirror, MirrorState};
+use coordinator::cluster::links::{Link, Mirror, MirrorState, Note};
 use coordinator::controller::{
     CLIENT_BYTES_MAX, LinkChange, Refusal, Reply, Request, SourceTopic, Transition,
 };
 use coordinator::image::Image;
-use coordinator::link::Note;
 use engine::ids::TopicPartition;
 use security::allowlist::Unlisted;
 

@@ -9,19 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::cluster::names::check_topic_name;
 use coordinator::cluster::{Partition, Topic};
-use coordinator::controller::{NewTopic, Reply, Request, check_topic_name};
+use coordinator::controller::{NewTopic, Reply, Request};
 use coordinator::image::Image;
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 use engine::wait::Watch;
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::deadline;
 use crate::broker::decide::ask_controller;
-use crate::broker::errors;
 use crate::broker::queues::{Work, unless_left};
 use crate::broker::shard::Shard;
+use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
 use crate::wire::metadata::{
     Broker, MetadataRequest, MetadataResponse, ResponsePartition, ResponseTopic,
@@ -389,10 +389,10 @@ impl Placed {
 mod tests {
     use std::sync::Arc;
 
+    use coordinator::cluster::Record;
     use coordinator::cluster::{
         self, Cluster, DirectoryId, Endpoint, Incarnation, Replicas, nobody,
     };
-    use coordinator::records::Record;
     use engine::ids::{BrokerEpoch, BrokerId, Offset};
 
     use super::*;

@@ -15,7 +15,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use coordinator::cluster::acl::{Operation, Resource};
-use coordinator::controller::{ProducerIdBlock, Reply, Request, check_topic_name};
+use coordinator::cluster::names::check_topic_name;
+use coordinator::controller::{ProducerIdBlock, Reply, Request};
 use coordinator::transaction::request::{Fault, InitProducerId, Producer};
 use coordinator::transaction::{self, Transactions};
 use engine::env::Queue;
@@ -23,10 +24,9 @@ use engine::ids::{ProducerEpoch, ProducerId};
 use engine::producers::ActiveProducer;
 use engine::wait::Watch;
 
-use super::admin;
 use super::context::RequestContext;
 use super::groups::ENTRIES_MAX;
-use super::transactions;
+use super::{admin, transactions};
 use crate::broker::errors;
 use crate::broker::partitions::Unavailable;
 use crate::broker::query::{Query, QueryResult};
@@ -210,8 +210,8 @@ pub async fn describe_producers<E: NetEnv>(
     let mut seen = BTreeSet::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics.iter() {
-        let named = check_topic_name(topic.name)
-            .map_err(|refusal| (errors::of_refusal(refusal.why), refusal.message));
+        let named =
+            check_topic_name(topic.name).map_err(|message| (ErrorCode::InvalidTopic, message));
         let allowed = context.authorize(Operation::Read, Resource::Topic(topic.name));
         let named = named.and(allowed.map_err(|code| (code, "Authorization failed.".to_owned())));
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());

@@ -2,7 +2,8 @@
 //! does not compile until its meaning to clients is decided.
 
 use coordinator::cluster::acl::Resource;
-use coordinator::controller::{Why, check_topic_name};
+use coordinator::cluster::names::check_topic_name;
+use coordinator::controller::Why;
 use coordinator::group::consumer;
 use coordinator::group::request::GroupFault;
 use coordinator::journal::ProposeError;
@@ -342,7 +343,11 @@ pub fn of_auto_creation(why: Why) -> ErrorCode {
 
 /// The code for a name that no topic has.
 pub fn of_absence(name: &str) -> ErrorCode {
-    of_refusal(check_topic_name(name).err().map_or(Why::UnknownTopic, |refusal| refusal.why))
+    of_refusal(if check_topic_name(name).is_ok() {
+        Why::UnknownTopic
+    } else {
+        Why::TopicNameInvalid
+    })
 }
 
 /// The code for a replica that cannot move to another log directory.

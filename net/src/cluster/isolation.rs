@@ -20,7 +20,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinator::cluster::Partition;
-use coordinator::controller::{HealingMutant, is_internal};
+use coordinator::cluster::names::is_internal;
+use coordinator::controller::HealingMutant;
 use engine::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::mutants::is_active;
 use engine::time::Instant;

@@ -1,8 +1,9 @@
 //! The copies that acks=all needs where nobody has set `min.insync.replicas`.
 
 use coordinator::cluster::features::DEFAULTS_VERSION;
+use coordinator::cluster::names::is_internal;
 use coordinator::cluster::{Cluster, Partition, Topic};
-use coordinator::controller::{USUAL_REPLICAS, is_internal};
+use coordinator::controller::USUAL_REPLICAS;
 use engine::config::LogOverrides;
 
 /// The name of the setting that replaces this default.

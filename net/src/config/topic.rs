@@ -22,7 +22,8 @@ pub fn overrides(topic: &Topic) -> LogOverrides {
 /// The configuration of a topic's logs: the broker's defaults with the topic's overrides.
 pub fn effective(topic: &Topic, broker: &LogOverrides, limits: &EngineLimits) -> LogConfig {
     // Groups and transactions go on in one half of the reserve, and the metadata in the other.
-    let reserve_percent = if coordinator::controller::is_internal(&topic.name) { 50 } else { 100 };
+    let reserve_percent =
+        if coordinator::cluster::names::is_internal(&topic.name) { 50 } else { 100 };
     let holds_decisions = &*topic.name == "__transaction_state";
     let config = config::effective(&overrides(topic), broker, limits);
     // A default in a broker's file may ask for it, and would drop tombstones whose records are in the bucket.

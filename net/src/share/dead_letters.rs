@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::cluster::Topic;
-use coordinator::controller::{self, NewTopic, Why, is_internal};
+use coordinator::cluster::names::is_internal;
+use coordinator::controller;
+use coordinator::controller::{NewTopic, Why};
 use coordinator::group::share::window::{Cause, DeadLetters};
 use engine::batch::{self, BatchBuilder, NewRecord};
 use engine::env::Queue;

@@ -210,8 +210,9 @@ fn a_cluster_heals_itself() {
 fn healing_mutants_are_caught() {
     use coordinator::controller::HealingMutant::*;
     let run = |seed| run(seed, with_lasting_faults());
+    let how = seeds::catch(coordinator::quorum::Mutant::StalledControllerLeads, run);
+    assert!(how.starts_with("WritesResume"), "{how}");
     for (mutant, invariant) in [
-        (StalledControllerLeads, "WritesResume"),
         (StalledLeaderStays, "WritesResume"),
         (SharedStallMoves, "SharedStallMovesNothing"),
         (CutOffLeaderServes, "CutOffLeaderResigns"),

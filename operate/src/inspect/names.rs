@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use coordinator::cluster::Record;
 use coordinator::quorum::offline;
-use coordinator::records::{Record, snapshot};
+use coordinator::records::snapshot;
 use engine::ids::TopicId;
 
 use super::{entries, file_name};

@@ -3,9 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use coordinator::cluster::links::MirrorState;
+use coordinator::cluster::links::{MirrorState, Note};
 use coordinator::controller::Transition;
-use coordinator::link::Note;
 use engine::ids::TopicId;
 
 use super::Session;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinator::cluster::links::MirrorState;
+use coordinator::cluster::links::{MirrorState, Note};
 use coordinator::controller::Transition;
-use coordinator::link::{Ends, Note, Promotion, Verdict};
+use coordinator::link::{Ends, Promotion, Verdict};
 use engine::ids::TopicId;
 
 use super::topics::is_same;

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use coordinator::cluster::Overrides;
 use coordinator::cluster::links::{Link, MirrorState};
-use coordinator::controller::{SourceTopic, Transition, is_internal};
+use coordinator::cluster::names::is_internal;
+use coordinator::controller::{SourceTopic, Transition};
 use coordinator::link::Pattern;
 use engine::ids::TopicId;
 

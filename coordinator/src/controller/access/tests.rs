@@ -6,8 +6,9 @@ use engine::time::{Instant, Timestamp};
 use super::*;
 use crate::cluster::acl::{Operation, PatternType, Permission};
 use crate::cluster::features::METADATA_VERSION;
-use crate::config::{BATCH_BYTES_MAX, Config};
+use crate::config::Config;
 use crate::controller::{Reply, Request, Soft};
+use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::{self, Machine, Moment, Outcome};
 use crate::records::snapshot;
 

@@ -4,8 +4,8 @@ use super::super::{
     BrokerHeartbeatReply, CreatedTopic, Deletion, Edited, ProducerIdBlock, Refusal, Registered,
     Reply, Why,
 };
-use super::plain::{Plain, layout};
 use crate::records::layout_access::AclV1;
+use crate::records::plain::{Plain, layout};
 use crate::records::{PartitionV2, TopicV2};
 
 type Named = Vec<(String, Result<(), RefusalV1>)>;

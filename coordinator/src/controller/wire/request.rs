@@ -5,11 +5,11 @@ use super::super::{
     IsrChange, LinkChange, Loss, MorePartitions, NewTopic, Reassignment, Registration, Request,
     SourceTopic, TierChange, TopicRef, Transition, UpgradeKind,
 };
-use super::plain::{Plain, layout, wraps};
 use crate::cluster::acl::Filter;
 use crate::records::layout_access::{AclV1, CredentialV1, EntityV1, TokenV1};
 use crate::records::layout_links::LinkV1;
 use crate::records::layout_tiers::TierV1;
+use crate::records::plain::{Plain, layout, wraps};
 
 // Boxed: the size of a request's layout must not change.
 wraps! {

@@ -51,7 +51,7 @@ pub struct DescribedMember {
 /// About how many bytes a partition of an assignment takes.
 const PARTITION_BYTES: usize = 24;
 /// The same for a topic: two trees and two lists, and the name that the response adds to its id.
-const TOPIC_BYTES: usize = 200 + crate::controller::TOPIC_NAME_BYTES_MAX;
+const TOPIC_BYTES: usize = 200 + crate::cluster::names::TOPIC_NAME_BYTES_MAX;
 /// The same for a subscribed name, beyond its text.
 const NAME_BYTES: usize = 64;
 

@@ -122,7 +122,7 @@ fn named(reader: &mut Reader<'_>) -> Result<Named, BytesError> {
     let topics: Vec<(String, Vec<PartitionIndex>)> = reader.list(6, |topic| {
         let name: String = topic.string()?.into();
         // Users of the result compare the name once for each partition.
-        if name.len() > crate::controller::TOPIC_NAME_BYTES_MAX {
+        if name.len() > crate::cluster::names::TOPIC_NAME_BYTES_MAX {
             return Err(BytesError::Length);
         }
         Ok((name, topic.list(4, |partition| partition.i32().map(PartitionIndex))?))

@@ -11,8 +11,8 @@ use super::records::{Change, Current, GroupValue, MemberValue, PatternValue};
 use super::soft::Soft;
 use super::topics::{Postponed, Topics, UNKNOWN};
 use super::{ConsumerConfig, ConsumerGroup, Fault, Mutant, Record, Times};
-use crate::config::BATCH_BYTES_MAX;
 use crate::group::assignor::Partitions;
+use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::Moment;
 
 /// Most bytes of records for the members that one request takes out (and one member more), and again for

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Mutant;
 use super::window::Rules;
-use crate::controller::check_topic_name;
+use crate::cluster::names::check_topic_name;
 use crate::group::consumer::times::{BoundsError, OwnError, Times};
 
 /// A broker's default of a number, and the bounds of a group's own.
@@ -152,7 +152,7 @@ const DEAD_LETTER_TOPIC: Setting = Setting {
     values: Values::Text("", |text| match text {
         "" => Ok(()),
         _ if text.starts_with("__") => Err("DLQ topic name must not start with '__'".into()),
-        _ => check_topic_name(text).map_err(|refusal| refusal.message),
+        _ => check_topic_name(text),
     }),
     sentence: "The topic that gets a dead letter for each rejected or undeliverable record.",
 };

@@ -13,7 +13,7 @@ use engine::time::Instant;
 use super::assignor::{self, Subscriber};
 use super::records::{Change, Member};
 use super::{Decision, Fault, ShareGroup, state};
-use crate::controller::TOPIC_NAME_BYTES_MAX;
+use crate::cluster::names::TOPIC_NAME_BYTES_MAX;
 use crate::group::assignor::Partitions;
 use crate::group::consumer::times::Times;
 use crate::group::consumer::topics::{Topics, View};

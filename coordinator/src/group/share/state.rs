@@ -11,11 +11,11 @@ use engine::mutants::is_active;
 use super::records::{Change, PartitionState, TopicState};
 use super::window::{Save, Snapshot};
 use super::{Decision, Fault, Mutant, ShareGroup};
-use crate::config::BATCH_BYTES_MAX;
 use crate::group::config::STEP_PAUSE;
 use crate::group::consumer::topics::{Topics, View};
 use crate::group::timers::Alarm;
 use crate::group::{Groups, Soft};
+use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::{Observed, Outcome};
 
 /// The bytes of a record about a topic or a partition, without runs and without the group's name.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Fault, NAME_BYTES_MAX, Task};
-use crate::controller::{check_topic_name, is_internal};
+use crate::cluster::names::{check_topic_name, is_internal};
 use crate::group::consumer::topics::Topics;
 
 /// Most partitions that all subtopologies read together. One member may have them all in one record.
@@ -147,8 +147,8 @@ impl Topology {
     pub fn check(&self) -> Result<(), Fault> {
         let invalid = |why: String| Err(Fault::InvalidTopology(why));
         for name in self.topics() {
-            if let Err(refusal) = check_topic_name(name) {
-                return invalid(refusal.message);
+            if let Err(message) = check_topic_name(name) {
+                return invalid(message);
             }
             if is_internal(name) {
                 return invalid(format!("A topology must not use the internal topic {name}."));

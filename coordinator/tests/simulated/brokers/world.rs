@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinator::cluster::features::{FEATURES, FeatureRange, METADATA_VERSION};
 use coordinator::cluster::{
-    Cluster, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch,
+    Cluster, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch, Record,
 };
 use coordinator::config::Config;
 use coordinator::controller::{
@@ -13,7 +13,7 @@ use coordinator::controller::{
     Registration, Reply, Request, Soft, Why,
 };
 use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
-use coordinator::records::{Record, snapshot};
+use coordinator::records::snapshot;
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use engine::time::{Instant, Timestamp};
 

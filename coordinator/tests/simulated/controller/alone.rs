@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use coordinator::cluster::features::FEATURES;
 use coordinator::cluster::usage::Owner;
-use coordinator::cluster::{Cluster, DirectoryId, Endpoint, Incarnation, Partition, Topic};
+use coordinator::cluster::{Cluster, DirectoryId, Endpoint, Incarnation, Partition, Record, Topic};
 use coordinator::config::Config;
 use coordinator::controller::{
     BrokerHeartbeatReply, Change, ConfigChange, Controller, Edit, Heartbeat, Loss, MorePartitions,
     NewTopic, Refusal, Registered, Registration, Reply, Request, Soft, TopicRef, Why,
 };
 use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
-use coordinator::records::Record;
 use engine::env::sim::Random;
 use engine::ids::{BrokerId, Offset, PartitionIndex, TopicId};
 use engine::time::{Instant, Timestamp};

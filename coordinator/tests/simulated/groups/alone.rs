@@ -49,7 +49,7 @@ impl Alone {
         }
         let parts = self.log[first..].iter().flat_map(|(key, value)| key.iter().chain(value));
         let bytes: usize = parts.map(Vec::len).sum();
-        assert!(bytes <= coordinator::config::BATCH_BYTES_MAX as usize, "no batch holds {bytes}");
+        assert!(bytes <= coordinator::limits::BATCH_BYTES_MAX as usize, "no batch holds {bytes}");
         for (token, reply) in out.replies.into_iter().chain(out.early) {
             assert!(self.replies.insert(token, reply).is_none(), "{token:?} is answered once");
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use coordinator::controller::is_internal;
+use coordinator::cluster::names::is_internal;
 use engine::env::Queue;
 use engine::ids::{TopicId, TopicPartition};
 use engine::log::{Cleaner, CompactError};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use coordinator::cluster::links::{Link, MirrorState};
+use coordinator::cluster::links::{Link, MirrorState, Note};
 use coordinator::controller::Transition;
-use coordinator::link::{Note, QUIET};
+use coordinator::link::QUIET;
 use serde_json::{Value, json};
 
 use crate::admin::{self, Admin, FAILED, LinkStatus, MirrorStatus, STRANDED, StrandedGroup};

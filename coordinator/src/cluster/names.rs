@@ -1,14 +1,12 @@
 //! Which names a topic may have (Kafka's `Topic.validate`), and which ones are special.
 
-use super::{Refusal, Why};
-
 /// Longest topic name, in bytes (all are ASCII). A longer one is not worth keeping or comparing:
 /// there is no such topic, and never will be.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// Refuses an invalid topic name, in Kafka's words. The message quotes only the start of an
 /// overlong name, because a response may repeat it for each partition.
-pub fn check_topic_name(name: &str) -> Result<(), Refusal> {
+pub fn check_topic_name(name: &str) -> Result<(), String> {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let reason = if name.is_empty() {
         "the empty string is not allowed".to_string()
@@ -28,7 +26,7 @@ pub fn check_topic_name(name: &str) -> Result<(), Refusal> {
     } else {
         return Ok(());
     };
-    Err(Refusal::new(Why::TopicNameInvalid, format!("Topic name is invalid: {reason}")))
+    Err(format!("Topic name is invalid: {reason}"))
 }
 
 /// Whether brokers store client state in this topic (Kafka's `Topic.isInternal`).
@@ -46,15 +44,18 @@ mod tests {
             assert_eq!(check_topic_name(good), Ok(()), "{good}");
         }
         for bad in ["", ".", "..", "a b", "a/b", "ä", "a\n", "a:b", &"x".repeat(250)] {
-            assert_eq!(check_topic_name(bad).unwrap_err().why, Why::TopicNameInvalid, "{bad}");
+            assert!(
+                check_topic_name(bad).unwrap_err().starts_with("Topic name is invalid"),
+                "{bad}"
+            );
         }
     }
 
     #[test]
     fn a_long_name_is_not_quoted_whole() {
         for long in ["x".repeat(32_000), "ä".repeat(16_000)] {
-            let refusal = check_topic_name(&long).unwrap_err();
-            assert!(refusal.message.len() < 2 * TOPIC_NAME_BYTES_MAX, "{}", refusal.message);
+            let message = check_topic_name(&long).unwrap_err();
+            assert!(message.len() < 2 * TOPIC_NAME_BYTES_MAX, "{message}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Domain values and the plain ones that stand for them in a layout.
 //!
-//! A layout names each field and its plain type in full ([`layout!`](super::plain)), so that a
+//! A layout names each field and its plain type in full (`layout!`), so that a
 //! change of a domain type either keeps the layout as it is or does not compile.
 
 use std::collections::BTreeMap;
