@@ -103,12 +103,6 @@ impl Image {
         self.offset = at.plus(1);
     }
 
-    /// Moves to `offset` over offsets that hold no records.
-    pub fn skip_to(&mut self, offset: Offset) {
-        assert!(offset >= self.offset, "an image does not go back to {offset}");
-        self.offset = offset;
-    }
-
     /// Names the broker whose controller is active from now on.
     pub fn set_controller(&mut self, controller: Option<BrokerId>) {
         self.controller = controller;

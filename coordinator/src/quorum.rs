@@ -449,11 +449,6 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         Offset::new(self.0.state.applied.value())
     }
 
-    /// The same, to wait for.
-    pub fn applied_watch(&self) -> Watch {
-        self.0.state.applied.clone()
-    }
-
     /// The leader, as far as this node knows.
     pub fn leader(&self) -> Option<BrokerId> {
         let leader = self.0.raft.metrics().borrow_watched().current_leader;

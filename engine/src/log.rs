@@ -48,7 +48,6 @@ use crate::wait::{Closed, FairSemaphore, Gate, Turns, Watch};
 
 pub mod compact;
 pub mod moving;
-pub mod mutant;
 pub mod read;
 pub mod recovery;
 pub mod repair;
@@ -90,11 +89,11 @@ mod writeback;
 mod writer;
 
 pub use crate::disk::{Disk, Volume};
+pub use crate::mutants::log::Mutant;
 pub use crate::readers::ReaderId;
 pub use aside::Aside;
 pub use compact::{Cleaner, CompactError, Compacted};
 pub use cut_copy::CutName;
-pub use mutant::Mutant;
 pub use observer::Observer;
 pub use outline::Outline;
 pub use prefix::Prefix;

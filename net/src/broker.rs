@@ -25,25 +25,10 @@ pub mod errors;
 pub mod options;
 pub mod partitions;
 pub mod peers;
-pub(crate) mod placement;
+pub mod placement;
 pub(crate) mod routes;
 pub mod shard;
 pub mod storage;
-
-pub use admission::{fetch_session, queues, usage};
-pub(crate) use partitions::producers;
-pub use partitions::{append, maintenance, moves, opening, query, read, roles, throttle};
-use partitions::{cleaner, lost};
-pub(crate) use shard::{background, decide, key_stores, ready_set};
-pub use shard::{calls, forwarded, isr, mesh, strays, survey};
-pub(crate) use storage::files;
-pub use storage::log_dirs;
-use storage::{extents, holdings, inventory};
-
-/// The former home of [`Tenant`](crate::limits::Tenant).
-pub mod shares {
-    pub use crate::limits::{Tenant, host_of};
-}
 
 /// The topic that a request names: by id if the request has one, otherwise by name.
 pub(crate) fn topic_of<'i>(image: &'i Image, name: &str, id: TopicId) -> Option<&'i Topic> {

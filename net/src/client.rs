@@ -135,7 +135,7 @@ impl Client {
     ) -> Result<Client, ClientError> {
         let host = broker.rsplit_once(':').map_or(broker, |(host, _)| host);
         let mut client = Client::open(broker, connector.tls(host)?, client_id, timeout)?;
-        connector.sasl_with(host).map_or(Ok(()), |sasl| client.log_in(sasl))?;
+        connector.sasl(host).map_or(Ok(()), |sasl| client.log_in(sasl))?;
         Ok(client)
     }
 

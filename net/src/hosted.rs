@@ -23,9 +23,9 @@ use engine::env::Queue;
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 use replication::Partition;
 
-use crate::broker::decide::ask_controller;
 use crate::broker::routes::Use;
 use crate::broker::shard::Shard;
+use crate::broker::shard::decide::ask_controller;
 use crate::broker::{deadline, errors};
 use crate::config::IMAGE_DEFAULT;
 use crate::config::internal::InternalTopic;

@@ -5,7 +5,7 @@
 //! | [`Tenant`] | the client that a limit counts for |
 //! | [`FairSemaphore`](engine::wait::FairSemaphore) | permits for costly work, round robin by tenant |
 //! | [`pool`] | a capacity of bytes, connections or producers |
-//! | [`Meter`](crate::broker::usage::Meter) | a rate, as of a quota |
+//! | [`Meter`](crate::broker::admission::usage::Meter) | a rate, as of a quota |
 //! | [`table`] | each limit's setting, default and effect; `docs/limits.md` is generated from it |
 //! | [`sizing`] | the capacities that follow from the machine |
 //! | [`hits`] | the counters and warnings of limits that act |

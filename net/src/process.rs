@@ -17,10 +17,10 @@ use security::settings::Properties;
 use tiering::keys::Keys;
 use tiering::remote::Remote;
 
-use crate::broker::calls::ShardEnds;
-use crate::broker::log_dirs::LogDirs;
-use crate::broker::mesh::Ends;
-use crate::broker::shard::{Options, QuorumOptions};
+use crate::broker::options::{Options, QuorumOptions};
+use crate::broker::shard::ShardEnds;
+use crate::broker::shard::mesh::Ends;
+use crate::broker::storage::log_dirs::LogDirs;
 use crate::config::{BrokerConfig, Resolved, listeners};
 use crate::env::lane::{LaneRx, LaneTx, lane};
 use crate::env::port::Binding;

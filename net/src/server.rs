@@ -40,7 +40,7 @@ use crate::api::context::{Client, Listener, Policy};
 use crate::api::fetch::KeptView;
 use crate::api::refusals::Refusals;
 use crate::broker::admission::Counted;
-use crate::broker::queues::{Place, Work};
+use crate::broker::admission::queues::{Place, Work};
 use crate::broker::shard::Shard;
 use crate::env::{NetEnv, Stream};
 use crate::limits::pool::reserve_of;

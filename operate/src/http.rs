@@ -22,15 +22,8 @@ pub use hosts::Hosts;
 pub use message::{Request, Response};
 
 /// Serves on `address` until the process ends. Returns the bound address, with the actual port.
+/// It speaks only HTTPS if `acceptor` has TLS, and each connection gets the current certificate.
 pub fn serve(
-    address: SocketAddr,
-    answer: impl Fn(&Request) -> Response + Send + Sync + 'static,
-) -> io::Result<SocketAddr> {
-    serve_with(address, Arc::default(), answer)
-}
-
-/// Like [`serve`], but only over HTTPS if `acceptor` has TLS. Each connection gets its current certificate.
-pub fn serve_with(
     address: SocketAddr,
     acceptor: Arc<Acceptor>,
     answer: impl Fn(&Request) -> Response + Send + Sync + 'static,
@@ -85,7 +78,7 @@ mod tests {
             }
             Response::text(200, "")
         };
-        let address = serve(([127, 0, 0, 1], 0).into(), answer).unwrap();
+        let address = serve(([127, 0, 0, 1], 0).into(), Arc::default(), answer).unwrap();
         let slow: Vec<_> = (0..HOST_REQUESTS_MAX).map(|_| ask(address, "/slow")).collect();
         gate.wait();
         let mut idle: Vec<_> =
@@ -112,7 +105,7 @@ mod tests {
             }
             Response::text(200, "")
         };
-        let address = serve(([127, 0, 0, 1], 0).into(), answer).unwrap();
+        let address = serve(([127, 0, 0, 1], 0).into(), Arc::default(), answer).unwrap();
         let slow = (0..REQUESTS_MAX as u8).map(|n| ask_from(1 + n % 2, address, "/slow"));
         let _slow: Vec<_> = slow.collect();
         gate.wait();
@@ -122,7 +115,8 @@ mod tests {
 
     #[test]
     fn a_crowd_pushes_out_no_other_host() {
-        let address = serve(([127, 0, 0, 1], 0).into(), |_| Response::text(200, "")).unwrap();
+        let address =
+            serve(([127, 0, 0, 1], 0).into(), Arc::default(), |_| Response::text(200, "")).unwrap();
         let mut other = TcpStream::connect(address).unwrap();
         const WITHOUT_BODY: &str = "/ HTTP/1.1\r\nContent-Length: 1\r\nRest:";
         let crowd = (0..WAITING_CLIENTS_MAX).map(|_| ask_from(2, address, WITHOUT_BODY));
@@ -135,7 +129,7 @@ mod tests {
     #[test]
     fn a_request_is_answered_or_refused_with_its_reason() {
         let echo = |request: &Request| Response::text(200, request.field("a"));
-        let address = serve(([127, 0, 0, 1], 0).into(), echo).unwrap();
+        let address = serve(([127, 0, 0, 1], 0).into(), Arc::default(), echo).unwrap();
         let post = |rest: &str| format!("POST /?a=query HTTP/1.1\r\n{rest}");
         let chunked = |rest: &str| post(&format!("Transfer-Encoding: chunked\r\n\r\n{rest}"));
         for (request, status, end) in [
@@ -168,12 +162,16 @@ mod tests {
             thread::sleep(TRANSFER_TIME_MAX * 5 / 4);
             Response::text(200, "")
         };
-        assert_eq!(status(ask(serve(([127, 0, 0, 1], 0).into(), slow).unwrap(), "/")), "200");
+        assert_eq!(
+            status(ask(serve(([127, 0, 0, 1], 0).into(), Arc::default(), slow).unwrap(), "/")),
+            "200"
+        );
     }
 
     #[test]
     fn a_client_that_dribbles_is_hung_up_on() {
-        let address = serve(([127, 0, 0, 1], 0).into(), |_| Response::text(200, "")).unwrap();
+        let address =
+            serve(([127, 0, 0, 1], 0).into(), Arc::default(), |_| Response::text(200, "")).unwrap();
         let (mut slow, begun) = (TcpStream::connect(address).unwrap(), Instant::now());
         while slow.write_all(b"G").is_ok() {
             assert!(begun.elapsed() < TRANSFER_TIME_MAX * 5, "it is listened to for ever");

@@ -23,7 +23,7 @@ impl Supervisor for Operated {
             true => ("https", node.security.acceptor(HTTPS_LISTENER)),
             false => ("http", Arc::default()),
         };
-        let served = http::serve_with(address, acceptor, move |it| {
+        let served = http::serve(address, acceptor, move |it| {
             routes::answer(&node, &hosts, console.as_ref(), it)
         });
         let served = served.map_err(|error| checks::port(address, error))?;

@@ -14,8 +14,9 @@ use crate::keystore::read_file;
 use crate::mapping::Rules;
 use crate::oauth::Validator;
 use crate::sasl::{self, Identity, Mechanism, Method};
-use crate::settings::{ExternalLogin, Inbound, Outbound, RECEIVE_BYTES_DEFAULT, Settings, Wrong};
-use crate::settings::{Login, Properties};
+use crate::settings::{
+    ExternalLogin, Inbound, Login, Outbound, Properties, RECEIVE_BYTES_DEFAULT, Settings, Wrong,
+};
 use crate::tls::{self, TlsSettings};
 use crate::{Principal, Protocol, kerberos, scram, sha256, stores};
 
@@ -339,11 +340,6 @@ impl Connector {
         self.tls.as_ref().map(|tls| Ok(tls::connect(tls.current(), host)?.into())).transpose()
     }
 
-    /// A new SASL exchange, if the protocol has SASL. GSSAPI needs [`Connector::sasl_with`].
-    pub fn sasl(&self) -> Option<sasl::Client> {
-        self.sasl_with("")
-    }
-
     /// Logins that ask a KDC or a token provider have one permit, so that a silent one occupies one thread
     /// and not one for each retry. Other logins always get a permit.
     pub fn try_step_permit(&self) -> Option<StepPermit> {
@@ -355,7 +351,7 @@ impl Connector {
     }
 
     /// A new SASL exchange with `host`, if the protocol has SASL.
-    pub fn sasl_with(&self, host: &str) -> Option<sasl::Client> {
+    pub fn sasl(&self, host: &str) -> Option<sasl::Client> {
         Some(sasl::Client::new(self.identity.clone()?, host.trim_matches(['[', ']'])))
     }
 }

@@ -1,4 +1,4 @@
-//! The mutants of a log; [`crate::log::mutant`] says what they are for.
+//! The mutants of a log; [`crate::mutants::log`] says what they are for.
 
 /// One bug that storage engines have really had.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,9 +9,9 @@ use coordinator::controller::{AccessEdit, Edited, Refusal, Reply, Request, admit
 use engine::log::Aside;
 
 use super::context::RequestContext;
-use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
+use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
 use crate::wire::{Encoded, ErrorCode, Message, encode_response};
 

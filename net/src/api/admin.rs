@@ -13,11 +13,11 @@ use coordinator::image::Image;
 use engine::ids::{PartitionIndex, TopicPartition};
 
 use super::context::RequestContext;
-use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::partitions::Unavailable;
-use crate::broker::query::{Query, QueryResult};
+use crate::broker::partitions::query::{Query, QueryResult};
 use crate::broker::shard::Shard;
+use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 

@@ -16,9 +16,9 @@ use engine::ids::BrokerId;
 use super::context::RequestContext;
 use super::describe_configs::authorize;
 use super::loggers;
-use crate::broker::decide::ask_controller;
-use crate::broker::shard::Shard;
-use crate::broker::{errors, key_stores};
+use crate::broker::errors;
+use crate::broker::shard::decide::ask_controller;
+use crate::broker::shard::{Shard, key_stores};
 use crate::config::{connections, dynamic};
 use crate::env::NetEnv;
 use crate::wire::alter_configs::{

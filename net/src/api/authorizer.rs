@@ -19,9 +19,9 @@ use coordinator::image::Image;
 use security::{Principal, Settings};
 
 use super::context::{Client, Policy, RequestContext, Role};
+use crate::broker::admission::usage::Meter;
 use crate::broker::errors;
-use crate::broker::shard::Options;
-use crate::broker::usage::Meter;
+use crate::broker::options::Options;
 use crate::limits::Limit;
 use crate::wire::ErrorCode;
 use crate::wire::metadata::OPERATIONS_UNKNOWN;

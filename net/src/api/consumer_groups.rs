@@ -17,23 +17,24 @@ use engine::ids::PartitionIndex;
 use super::context::RequestContext;
 use super::describe_groups::{ANSWER_BYTES_MAX, by_coordinator, named};
 use super::groups::{ENTRIES_MAX, host, view};
+use crate::broker::admission::queues::Work;
 use crate::broker::deadline::in_time;
 use crate::broker::errors::{of_consumer, of_group};
-use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::groups::{ask, ask_partition};
 use crate::hosted::patterns;
 use crate::limits::Limit;
-use crate::wire::consumer_group_describe as describe;
 use crate::wire::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup, Member,
 };
-use crate::wire::consumer_group_heartbeat as heartbeat;
 use crate::wire::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
+use crate::wire::{
+    DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader, consumer_group_describe as describe,
+    consumer_group_heartbeat as heartbeat,
+};
 
 /// Whether the cluster has switched the protocol on, and this broker's operator has not switched it
 /// off.

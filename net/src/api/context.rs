@@ -10,8 +10,9 @@ use coordinator::image::Image;
 use engine::time::Instant;
 use security::{Principal, Protocol, Settings};
 
-use crate::broker::shard::{Options, Shard};
-use crate::broker::usage::Usage;
+use crate::broker::admission::usage::Usage;
+use crate::broker::options::Options;
+use crate::broker::shard::Shard;
 use crate::config::limits::LimitsConfig;
 use crate::env::NetEnv;
 use crate::limits::Tenant;

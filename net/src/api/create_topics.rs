@@ -9,12 +9,11 @@ use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{Assignment, NewTopic, Refusal, Reply, Request};
 use engine::ids::{BrokerId, PartitionIndex};
 
-use super::admin;
 use super::context::RequestContext;
-use super::describe_configs;
-use crate::broker::decide::ask_controller;
+use super::{admin, describe_configs};
 use crate::broker::errors;
 use crate::broker::shard::Shard;
+use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
 use crate::wire::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse, RequestTopic, ResponseConfig, ResponseTopic,

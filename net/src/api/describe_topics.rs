@@ -13,8 +13,8 @@ use engine::wait::Watch;
 use super::admin;
 use super::context::RequestContext;
 use super::metadata::Placed;
+use crate::broker::admission::queues::{Work, unless_left};
 use crate::broker::errors;
-use crate::broker::queues::{Work, unless_left};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::describe_topic_partitions::{

@@ -18,11 +18,12 @@ use futures_lite::future;
 use smallvec::SmallVec;
 
 use super::context::{Client, Policy, RequestContext};
-use crate::broker::fetch_session::{Key, Plan, SessionError, TopicKey, Want};
-use crate::broker::queues::{Place, Work};
-use crate::broker::read::{self, Found, Reader, SlotRead};
-use crate::broker::ready_set::Urgency;
+use crate::broker::admission::fetch_session::{Key, Plan, SessionError, TopicKey, Want};
+use crate::broker::admission::queues::{Place, Work};
+use crate::broker::partitions::read;
+use crate::broker::partitions::read::{Found, Reader, SlotRead};
 use crate::broker::shard::Shard;
+use crate::broker::shard::ready_set::Urgency;
 use crate::broker::{deadline, errors};
 use crate::config::admin::CONSOLE_CLIENT_ID;
 use crate::env::NetEnv;

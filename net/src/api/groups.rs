@@ -13,8 +13,8 @@ use coordinator::group::request::{
 };
 
 use super::context::RequestContext;
+use crate::broker::admission::queues::Work;
 use crate::broker::errors::of_group;
-use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;

@@ -12,7 +12,7 @@ use engine::ids::{PartitionIndex, TopicPartition};
 use super::context::RequestContext;
 use super::groups::ENTRIES_MAX;
 use crate::broker::errors;
-use crate::broker::query::{Query, QueryResult};
+use crate::broker::partitions::query::{Query, QueryResult};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::alter_replica_log_dirs::{
@@ -153,7 +153,7 @@ pub async fn alter_replica_log_dirs<E: NetEnv>(
     let (mut asks, mut of) = (Vec::new(), Vec::new());
     for dir in request.dirs.iter() {
         let dirs = &shard.stores.dirs.all;
-        let is_it = |one: &crate::broker::log_dirs::LogDir| {
+        let is_it = |one: &crate::broker::storage::log_dirs::LogDir| {
             std::path::absolute(&one.path).is_ok_and(|path| path == Path::new(dir.path))
         };
         let to = dirs.iter().position(is_it).ok_or(ErrorCode::LogDirNotFound);

@@ -18,9 +18,9 @@ use engine::wait::Watch;
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::decide::ask_controller;
-use crate::broker::queues::{Work, unless_left};
+use crate::broker::admission::queues::{Work, unless_left};
 use crate::broker::shard::Shard;
+use crate::broker::shard::decide::ask_controller;
 use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
 use crate::wire::metadata::{

@@ -17,11 +17,10 @@ use engine::wait::Watch;
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::deadline;
-use crate::broker::errors;
-use crate::broker::query::{Found, Point, Query, QueryResult};
-use crate::broker::queues::{Work, unless_left};
+use crate::broker::admission::queues::{Work, unless_left};
+use crate::broker::partitions::query::{Found, Point, Query, QueryResult};
 use crate::broker::shard::Shard;
+use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
 use crate::limits::Tenant;
 use crate::wire::delete_records::{self, DeleteRecordsRequest, DeleteRecordsResponse};
@@ -87,7 +86,7 @@ pub async fn list_offsets<E: NetEnv>(
 ) -> Result<Encoded, DecodeError> {
     let request = ListOffsetsRequest::decode(&mut body, context.version)?;
     let image = shard.image();
-    let isolation = crate::broker::read::isolation(request.isolation_level);
+    let isolation = crate::broker::partitions::read::isolation(request.isolation_level);
     // `None`: the owning shard is queried.
     let mut answers: Vec<Option<Result<Option<Found>, ErrorCode>>> = Vec::new();
     let mut asks = Vec::new();
@@ -350,7 +349,7 @@ fn deleted(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::read::Fault;
+    use crate::broker::partitions::read::Fault;
 
     #[test]
     fn special_timestamps_mean_something_from_their_version_on() {

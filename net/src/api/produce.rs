@@ -1,7 +1,7 @@
 //! Produce appends batches and returns their offsets, at the durability that the acks ask for.
 //!
 //! There are two steps. [`start`] resolves each topic once, and forwards the batches of other
-//! shards, one message per shard. It validates and appends the rest ([`crate::broker::append`]).
+//! shards, one message per shard. It validates and appends the rest ([`crate::broker::partitions::append`]).
 //! The next request starts only after that. So the batches of one connection reach a partition in
 //! the order sent, even while earlier ones wait for the device. [`Produce::finish`] then waits for
 //! the tickets, at most `timeout_ms`, and encodes the response.
@@ -35,17 +35,14 @@ use super::group_offsets::Known;
 use super::leaders::Leaders;
 use super::producer_owners::check_taken_over;
 use super::refusals::Refusals;
-use crate::broker::append::{
-    self, Appended, Appending, Failure, Outcome, Part, Parts, ProduceCall,
+use crate::broker::partitions::append::{
+    Appended, Appending, Failure, Outcome, Part, Parts, ProduceCall,
 };
-use crate::broker::calls::Awaited;
-use crate::broker::deadline;
-use crate::broker::errors;
-use crate::broker::forwarded;
-use crate::broker::partitions::Unavailable;
+use crate::broker::partitions::{Unavailable, append};
 use crate::broker::routes::{Lease, Use};
-use crate::broker::shard::Shard;
-use crate::broker::topic_of;
+use crate::broker::shard::calls::Awaited;
+use crate::broker::shard::{Shard, forwarded};
+use crate::broker::{deadline, errors, topic_of};
 use crate::env::NetEnv;
 use crate::hosted::verification;
 use crate::transport::budget::Account;

@@ -29,7 +29,7 @@ use super::groups::ENTRIES_MAX;
 use super::{admin, transactions};
 use crate::broker::errors;
 use crate::broker::partitions::Unavailable;
-use crate::broker::query::{Query, QueryResult};
+use crate::broker::partitions::query::{Query, QueryResult};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;

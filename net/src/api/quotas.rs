@@ -11,7 +11,7 @@ use coordinator::cluster::quota::Kind;
 use engine::time::Instant;
 
 use super::context::{RequestContext, Role};
-use crate::broker::usage::{Ledger, Meter};
+use crate::broker::admission::usage::{Ledger, Meter};
 use crate::wire::api_versions::ApiVersionsRequest;
 use crate::wire::client_quotas::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use crate::wire::create_partitions::CreatePartitionsRequest;
@@ -150,7 +150,7 @@ impl RequestContext<'_> {
 
 #[test]
 fn a_pause_for_request_time_is_bounded_only_on_the_way_to_a_higher_quota() {
-    let (usage, now) = (crate::broker::usage::Usage::default(), Instant::ZERO);
+    let (usage, now) = (crate::broker::admission::usage::Usage::default(), Instant::ZERO);
     let quotas = Quotas { time: Some(Meter::new((), 1.0, BURST)), ..Quotas::default() };
     usage.charge_time(quotas.time().unwrap(), Duration::from_secs(5), now);
     assert_eq!(quotas.delay(&usage, now), Duration::from_secs(499));

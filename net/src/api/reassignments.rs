@@ -11,9 +11,9 @@ use engine::ids::{BrokerId, PartitionIndex};
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
+use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
 use crate::wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,

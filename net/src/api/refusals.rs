@@ -17,8 +17,8 @@ use std::rc::Rc;
 
 use engine::ids::TopicPartition;
 
-use crate::broker::append::{Failure, Outcome};
 use crate::broker::errors;
+use crate::broker::partitions::append::{Failure, Outcome};
 use crate::wire::ErrorCode;
 
 /// Most batches behind a refused one that share its error. A client that sends more has given up on

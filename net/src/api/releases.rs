@@ -9,8 +9,8 @@ use engine::wait::Turns;
 use security::Security;
 
 use crate::broker::concurrency::together;
-use crate::broker::log_dirs::LogDir;
 use crate::broker::shard::Shard;
+use crate::broker::storage::log_dirs::LogDir;
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError};
 use crate::wire::health::{

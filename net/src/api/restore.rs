@@ -14,9 +14,9 @@ use tiering::remote::Access;
 use tiering::{Wait, claims, offsets, restore};
 
 use super::context::RequestContext;
-use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
+use crate::broker::shard::decide::ask_controller;
 use crate::config;
 use crate::env::NetEnv;
 use crate::wire::restore::{

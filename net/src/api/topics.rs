@@ -9,9 +9,9 @@ use engine::ids::{BrokerId, TopicId};
 
 use super::admin;
 use super::context::RequestContext;
-use crate::broker::decide::ask_controller;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
+use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
 use crate::wire::create_partitions::{self, CreatePartitionsRequest, CreatePartitionsResponse};
 use crate::wire::delete_topics::{self, DeleteTopicsRequest, DeleteTopicsResponse};

@@ -15,13 +15,12 @@ use coordinator::transaction::request::{
 use coordinator::transaction::state::State;
 use engine::ids::{PartitionIndex, ProducerEpoch, ProducerId, TopicPartition};
 
-use super::admin;
 use super::context::{RequestContext, Role};
 use super::describe_groups::{ANSWER_BYTES_MAX, FILTERS_MAX, LIST_BYTES_MAX};
 use super::groups::ENTRIES_MAX;
-use super::producers;
+use super::{admin, producers};
+use crate::broker::admission::queues::Work;
 use crate::broker::errors;
-use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::groups::OFFSETS_TOPIC;

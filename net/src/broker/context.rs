@@ -21,12 +21,12 @@ use engine::time::{Clock, Instant};
 use engine::wait::{Gate, Turns, Watch};
 use futures_lite::future;
 
+use crate::broker::admission::queues::{Place, Queues, Work};
 use crate::broker::admission::shard_usage::ShardUsage;
-use crate::broker::log_dirs::Stores;
+use crate::broker::admission::usage::{Ledger, Meter};
 use crate::broker::options::Options;
-use crate::broker::queues::{Place, Queues, Work};
 use crate::broker::routes::Routes;
-use crate::broker::usage::{Ledger, Meter};
+use crate::broker::storage::log_dirs::Stores;
 use crate::config::dynamic::Dynamic;
 use crate::config::placement::Mode;
 use crate::config::topic as topic_config;

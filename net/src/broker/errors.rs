@@ -17,12 +17,11 @@ use engine::producers::ProducerError;
 use replication::leader::EpochMismatch;
 use replication::partition::{Lost, Refused};
 
-use crate::broker::append::Failure;
+use crate::broker::admission::fetch_session::SessionError;
 use crate::broker::deadline::NoReply;
-use crate::broker::fetch_session::SessionError;
-use crate::broker::partitions::Unavailable;
-use crate::broker::query::NotDeleted;
-use crate::broker::read;
+use crate::broker::partitions::append::Failure;
+use crate::broker::partitions::query::NotDeleted;
+use crate::broker::partitions::{Unavailable, read};
 use crate::wire::ErrorCode;
 
 /// The code for an unavailable partition.

@@ -34,13 +34,13 @@ use replication::role::PartitionEpoch;
 use smallvec::SmallVec;
 use tiering::archive::Archive;
 
+use crate::broker::admission::queues::Work;
 use crate::broker::concurrency::{bounded, overlapped};
 use crate::broker::context::ShardContext;
-use crate::broker::files::{discard, discarded, keep_as, set_aside};
-use crate::broker::log_dirs::{Twice, range_of};
-use crate::broker::lost::{Defect, Opened};
+use crate::broker::partitions::lost::{Defect, Opened};
 use crate::broker::peers::Peers;
-use crate::broker::queues::Work;
+use crate::broker::storage::files::{discard, discarded, keep_as, set_aside};
+use crate::broker::storage::log_dirs::{Twice, range_of};
 use crate::config::copies;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
@@ -74,8 +74,8 @@ pub(crate) mod transfer;
 mod unopened;
 pub(crate) mod work;
 
-pub use crate::broker::shard::{strays, survey};
-pub use crate::broker::storage::log_dirs;
+use crate::broker::shard::{strays, survey};
+use crate::broker::storage::log_dirs;
 
 use pending_moves::Moves;
 use recount::Recount;

@@ -25,10 +25,10 @@ use engine::wait::{Turns, Watch};
 use futures_lite::future::BoxedLocal;
 use replication::Partition;
 
-use crate::broker::context::ShardContext;
-use crate::broker::fetch_session::Sessions;
-use crate::broker::mesh::{Answering, Ends, Mesh};
+use crate::broker::admission::fetch_session::Sessions;
+use crate::broker::context::{Control, QuorumStatus, ShardContext};
 use crate::broker::partitions::Partitions;
+use crate::broker::shard::mesh::{Answering, Ends, Mesh};
 use crate::env::NetEnv;
 use crate::transport::budget::Budget;
 use crate::transport::inbox::Spare;
@@ -53,10 +53,9 @@ pub mod strays;
 pub mod survey;
 mod width;
 
-pub use crate::broker::context::{Control, QuorumStatus};
-pub use crate::broker::options::{Options, QuorumOptions};
-pub use crate::broker::placement::owner;
-pub use crate::broker::{deadline, peers};
+use crate::broker::options::{Options, QuorumOptions};
+use crate::broker::placement::owner;
+use crate::broker::{deadline, peers};
 
 /// A shard. Cloning shares it; it never leaves its thread.
 pub struct Shard<E: NetEnv>(pub(crate) Rc<Inner<E>>);

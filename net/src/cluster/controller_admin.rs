@@ -11,7 +11,7 @@ use crate::api::admin::Undecided;
 use crate::api::context::RequestContext;
 use crate::api::describe_configs::{Describer, Sources};
 use crate::api::{api_versions, cluster, features, quorum, releases};
-use crate::broker::shard::Options;
+use crate::broker::options::Options;
 use crate::cluster::upgrade;
 use crate::config::dynamic::Dynamic;
 use crate::env::NetEnv;

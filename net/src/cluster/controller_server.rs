@@ -29,10 +29,10 @@ use security::Connector;
 
 use crate::api::context::{Client, Policy, RequestContext, Role};
 use crate::api::credentials::Stored;
+use crate::broker::admission::queues::Handshakes;
 use crate::broker::concurrency::together;
 use crate::broker::errors;
-use crate::broker::queues::Handshakes;
-use crate::broker::shard::Options;
+use crate::broker::options::Options;
 use crate::cluster::controller_client::DECIDE_MAX;
 use crate::cluster::deaths::Deaths;
 use crate::cluster::{controller_admin, upgrade};

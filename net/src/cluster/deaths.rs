@@ -25,7 +25,7 @@ use engine::mutants::is_active;
 use engine::time::Instant;
 use futures_lite::future;
 
-use crate::broker::shard::Options;
+use crate::broker::options::Options;
 use crate::env::{NetEnv, Stream};
 use crate::transport::dial::connect_any;
 

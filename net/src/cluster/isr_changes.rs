@@ -12,7 +12,7 @@ use engine::ids::{BrokerEpoch, BrokerId};
 use engine::wait::{Turns, Watch};
 use futures_lite::future;
 
-use crate::broker::isr::CHANGES_MAX;
+use crate::broker::shard::isr::CHANGES_MAX;
 
 /// How long changes wait for the request before them. Its controller may be frozen, and another one active.
 const PATIENCE: Duration = Duration::from_millis(500);

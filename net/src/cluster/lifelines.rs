@@ -17,7 +17,7 @@ use futures_lite::future;
 use security::Connector;
 
 use crate::broker::context::Voters;
-use crate::broker::shard::Options;
+use crate::broker::options::Options;
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError};
 use crate::wire::lifeline::LifelineRequest;

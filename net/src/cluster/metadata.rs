@@ -24,13 +24,12 @@ use engine::wait::{Closed, Watch};
 use futures_lite::future;
 use security::Connector;
 
-use crate::broker::background;
 use crate::broker::context::Voters;
-use crate::broker::shard::{Options, QuorumOptions, Shard};
+use crate::broker::options::{Options, QuorumOptions};
+use crate::broker::shard::{Shard, background};
 use crate::cluster::controller_client::Controllers;
-use crate::cluster::controller_server;
 use crate::cluster::isr_changes::IsrChanges;
-use crate::cluster::{lifelines, upgrade};
+use crate::cluster::{controller_server, lifelines, upgrade};
 use crate::config::listeners;
 use crate::env::NetEnv;
 

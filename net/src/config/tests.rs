@@ -4,7 +4,7 @@ use coordinator::cluster::ClusterId;
 use engine::compaction::map::KeyMap;
 
 use super::*;
-use crate::broker::shard::Options;
+use crate::broker::options::Options;
 
 fn file(text: &str) -> Inputs {
     Inputs {

@@ -15,9 +15,8 @@ use replication::partition::Verification;
 
 use super::transactions::Confirm;
 use super::{Host, Hosted, InternalTopic, Location, machine, patterns, records_bytes_max};
-use crate::broker::deadline;
-use crate::broker::errors;
 use crate::broker::shard::Shard;
+use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
 use crate::hosted::verification;
 use crate::limits::Tenant;
@@ -199,7 +198,12 @@ pub(crate) async fn commit_here<E: NetEnv>(
     super::memory::admit(shard, &runtime, by.tenant, &mut request)?;
     if let Some(partition) = guard.and_then(|_| shard.partitions().opened(id)) {
         let new = engine::batch::Producer { id: producer, epoch, base_sequence: None };
-        if !crate::broker::producers::admit(shard.partitions(), &partition, by.tenant, new) {
+        if !crate::broker::partitions::producers::admit(
+            shard.partitions(),
+            &partition,
+            by.tenant,
+            new,
+        ) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
     }

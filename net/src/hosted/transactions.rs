@@ -16,9 +16,9 @@ use engine::env::Queue;
 use engine::ids::{TopicId, TopicPartition};
 
 use super::{Host, Hosted, InternalTopic, ask_partition, locate, markers, records_bytes_max};
+use crate::broker::admission::queues::Work;
 use crate::broker::deadline::in_time;
 use crate::broker::errors;
-use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::limits::Tenant;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use security::Settings;
 use security::settings::Properties;
 
-use crate::broker::key_stores::allowed;
+use crate::broker::shard::key_stores::allowed;
 use crate::config::BrokerConfig;
 use crate::config::properties::{self, escape};
 use crate::process::checks::newest;

@@ -17,26 +17,18 @@ use engine::{StoreError, journal};
 use futures_lite::future;
 use nix::libc;
 
-use crate::broker::background;
-use crate::broker::calls::ShardEnds;
 use crate::broker::concurrency::together;
-use crate::broker::isr;
-use crate::broker::shard::{Options, Shard, steady};
-use crate::broker::survey;
-use crate::cluster::controller_server;
+use crate::broker::options::Options;
+use crate::broker::shard::{Shard, ShardEnds, background, isr, steady, survey};
 use crate::cluster::lifecycle::Lifecycle;
 use crate::cluster::lifelines::{self, Lifelines};
 use crate::cluster::metadata::{self, ControllerAccess, StartError};
-use crate::cluster::report;
+use crate::cluster::{controller_server, report};
 use crate::config::listeners;
 use crate::env::NetEnv;
-use crate::hosted;
 use crate::metrics::survey::Survey;
-use crate::mirror;
 use crate::process::watched::Watched;
-use crate::replica;
-use crate::scaling;
-use crate::server;
+use crate::{hosted, mirror, replica, scaling, server};
 
 /// How long connections may take to end when the broker stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);

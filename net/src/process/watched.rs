@@ -9,7 +9,7 @@ use engine::env::Queue;
 use engine::wait::Watch;
 use futures_lite::future;
 
-use crate::broker::shard::Options;
+use crate::broker::options::Options;
 use crate::broker::storage::progress;
 use crate::env::NetEnv;
 

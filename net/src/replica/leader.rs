@@ -30,9 +30,9 @@ use smallvec::SmallVec;
 
 use super::reads::{Batches, Limits, ReadOne, read_all};
 use super::{VERSION, decode_ask, encode_part};
-use crate::broker::read::Pieces;
-use crate::broker::ready_set::{RESCAN_EVERY, Ready, ReadySet, Urgency, Watcher};
+use crate::broker::partitions::read::{Pieces, Ready};
 use crate::broker::routes::Use;
+use crate::broker::shard::ready_set::{RESCAN_EVERY, ReadySet, Urgency, Watcher};
 use crate::broker::shard::{Shard, handover};
 use crate::env::NetEnv;
 use crate::wire::fetch::{FetchRequest, FetchResponse, ResponseTopic};

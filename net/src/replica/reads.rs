@@ -15,11 +15,11 @@ use replication::stream::{Head, Read};
 use replication::{Isolation, Partition};
 
 use crate::broker::admission::grants::{Demand, Grant, Grants};
-use crate::broker::read::Pieces;
-use crate::broker::ready_set::{Events, Ready, ReadySet, Watcher, Watches};
+use crate::broker::partitions::read::{Events, Pieces, Ready};
+use crate::broker::partitions::throttle;
 use crate::broker::routes::{Lease, Use};
 use crate::broker::shard::Shard;
-use crate::broker::throttle;
+use crate::broker::shard::ready_set::{ReadySet, Watcher, Watches};
 use crate::env::NetEnv;
 
 /// The follower, and about how many bytes it takes.

@@ -23,8 +23,8 @@ use super::{Arrival, serve};
 use crate::api::context::Role;
 use crate::api::quotas::BURST;
 use crate::broker::admission::Counted;
+use crate::broker::admission::usage::Meter;
 use crate::broker::shard::Shard;
-use crate::broker::usage::Meter;
 use crate::env::{Listener, NetEnv, Stream};
 use crate::limits::{Limit, Tenant, host_of};
 

@@ -20,7 +20,7 @@ use security::{Acceptor, Principal, Security};
 use crate::api::authorizer::AUDIT_DENIED;
 use crate::api::context::{Client, Listener, Role};
 use crate::api::credentials::Stored;
-use crate::broker::queues::Handshakes;
+use crate::broker::admission::queues::Handshakes;
 use crate::env::NetEnv;
 use crate::transport::channel::Channel;
 use crate::wire::apis::API_VERSIONS;

@@ -19,7 +19,7 @@ use futures_lite::future;
 use super::Connection;
 use super::authentication::STRANGER_TIME_MAX;
 use crate::api::context::Role;
-use crate::broker::queues::Handshakes;
+use crate::broker::admission::queues::Handshakes;
 use crate::broker::shard::Shard;
 use crate::env::{NetEnv, Stream};
 use crate::limits::Limit;

@@ -5,7 +5,7 @@
 //! | authenticate | `authenticate` | answers SASL, and lets only known clients pass: [`super::authentication`] |
 //! | decode | `start` | reads the header, and builds the [`RequestContext`] |
 //! | quota | `throttle` | delays a client that is over a quota: [`crate::api::quotas`] |
-//! | queue | `enter` | lets few costly requests run at once: [`crate::broker::queues`] |
+//! | queue | `enter` | lets few costly requests run at once: [`crate::broker::admission::queues`] |
 //! | authorize, handle | `start`, `write_all` | the handler checks each resource ([`crate::api::authorizer`]) and does the work |
 //! | encode | `seal` | charges the response, and sets its throttle time |
 //! | measure | `send` | writes the response, and records its times and bytes |
@@ -37,7 +37,7 @@ use crate::api::fetch::{self, Fetch};
 use crate::api::produce::{self, Produce};
 use crate::api::quotas::Quotas;
 use crate::api::share_fetch;
-use crate::broker::queues::{Place, Work, unless_left};
+use crate::broker::admission::queues::{Place, Work, unless_left};
 use crate::env::{NetEnv, Stream};
 use crate::metrics::Stage;
 use crate::replica;

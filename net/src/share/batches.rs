@@ -11,7 +11,8 @@ use engine::ids::{Offset, TopicPartition};
 use replication::Isolation;
 
 use crate::broker::errors;
-use crate::broker::read::{self, Found, ReadSpec, Reader, Route};
+use crate::broker::partitions::read;
+use crate::broker::partitions::read::{Found, ReadSpec, Reader, Route};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;

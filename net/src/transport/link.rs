@@ -108,7 +108,7 @@ impl<E: NetEnv> Link<E> {
             let tls = self.stream.handshake(&self.env, tls.into(), at_once).await?;
             self.stream.set_tls(Some(tls));
         }
-        match connector.sasl_with(host) {
+        match connector.sasl(host) {
             Some(client) => self.authenticate(connector, client).await,
             None => Ok(()),
         }

@@ -9,7 +9,7 @@ use net::process::checks::{DataLock, Session};
 /// One run of a broker. Returns the loss that it reports.
 fn run(dir: &Path, more_dirs: &[PathBuf], stops_cleanly: bool) -> Loss {
     let lock = DataLock::take(dir).unwrap();
-    let mut session = Session::begin_with(&lock, dir, more_dirs, false, || [1, 2]).unwrap();
+    let mut session = Session::begin(&lock, dir, more_dirs, false, || [1, 2]).unwrap();
     let lost = session.lost();
     session.registered(&lock).unwrap();
     if stops_cleanly {

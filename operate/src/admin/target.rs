@@ -89,7 +89,7 @@ impl Target {
             let protocol =
                 config.security.listeners.get(name).map(|it| it.protocol).unwrap_or_default();
             (protocol.has_tls(), protocol.has_sasl())
-                == (has_tls, target.connector.sasl().is_some())
+                == (has_tls, target.connector.sasl("").is_some())
         };
         let listeners = config.listeners.iter().zip(0..).filter(|it| fits(&it.0.name));
         let Some((_, at)) = listeners.min_by_key(|it| (Some(&it.0.name) == peers) != is_own) else {

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::sync::{Condvar, Mutex, PoisonError};
 
-use net::broker::shares::host_of;
+use net::limits::host_of;
 
 /// Most pages that are made for one visitor at a time: one that refreshes itself, and the next one.
 const PAGES_MAX: usize = 2;

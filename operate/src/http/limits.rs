@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use net::broker::shares::host_of;
+use net::limits::host_of;
 use net::process::SURVEYS_MAX;
 
 /// Most connections whose request is not whole yet. A new one pushes out the oldest of the host

@@ -69,33 +69,6 @@ impl Request {
         }
     }
 
-    /// Builds a request from its bytes, for a caller without a listener; `None`: more must come.
-    /// An error is the refusal to send.
-    pub fn parse(bytes: &[u8], peer: SocketAddr) -> Result<Option<Request>, Response> {
-        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-        let mut head = httparse::Request::new(&mut headers);
-        let body = match head.parse(&bytes[..bytes.len().min(HEAD_BYTES_MAX)]) {
-            Ok(httparse::Status::Complete(length)) => &bytes[length..],
-            Ok(_) if bytes.len() < HEAD_BYTES_MAX => return Ok(None),
-            Ok(_) | Err(httparse::Error::TooManyHeaders) => {
-                return Err(Response::text(431, "the request's head is too long"));
-            }
-            Err(_) => return Err(Response::text(400, "this port speaks plain HTTP")),
-        };
-        let method = head.method.unwrap_or_default();
-        check_method(method)?;
-        let header = |name| head.headers.iter().find(|it| it.name.eq_ignore_ascii_case(name));
-        let length = header("content-length").map_or(&b"0"[..], |it| it.value);
-        let length = str::from_utf8(length).ok().and_then(|it| it.parse::<usize>().ok());
-        let (Some(length), None) = (length, header("transfer-encoding")) else {
-            return Err(Response::text(411, "send a valid Content-Length"));
-        };
-        check_body_length(head.path.unwrap_or_default(), length)?;
-        let Some(body) = body.get(..length) else { return Ok(None) };
-        let headers = head.headers.iter().map(|it| (it.name, it.value));
-        Ok(Some(Request::new(method, head.path.unwrap_or_default(), headers, body, peer)))
-    }
-
     /// The first header of this name, in any case. A value that is no UTF-8 reads as U+FFFD.
     pub fn header(&self, name: &str) -> Option<&str> {
         let (_, value) = self.headers.iter().find(|it| it.0.eq_ignore_ascii_case(name))?;
@@ -162,26 +135,7 @@ mod tests {
 
     #[test]
     fn the_thread_that_all_requests_share_reads_no_form() {
-        let parsed = Request::parse(b"GET /?a=b HTTP/1.1\r\n\r\n", ([127, 0, 0, 1], 1).into());
-        assert!(parsed.ok().flatten().expect("it is whole").fields.get().is_none());
-    }
-
-    #[test]
-    fn a_request_is_whole_or_awaited_or_refused() {
-        let field = |text: &str| {
-            let parsed = Request::parse(text.as_bytes(), ([127, 0, 0, 1], 1).into());
-            parsed.map(|it| it.map(|it| it.field("a").to_owned())).map_err(|it| it.status)
-        };
-        let post = |rest: &str| field(&format!("POST /?a=query HTTP/1.1\r\n{rest}"));
-        assert_eq!(field("GET /x?a=b+%3C HTTP/1.0\r\n\r\n"), Ok(Some("b <".into())));
-        assert_eq!(post("content-LENGTH: 3\r\n\r\na=bc"), Ok(Some("b".into())));
-        assert_eq!(post(&format!("Content-Length: {BODY_BYTES_MAX}\r\n\r\na=")), Ok(None));
-        assert_eq!(post(&format!("Content-Length: {}\r\n\r\n", BODY_BYTES_MAX + 1)), Err(413));
-        assert_eq!(post("Content-Length: -1\r\n\r\n"), Err(411));
-        assert_eq!(post("Transfer-Encoding: chunked\r\n\r\n"), Err(411));
-        assert_eq!(post(&"a: b\r\n".repeat(HEADERS_MAX + 1)), Err(431));
-        assert_eq!(post(&"a".repeat(HEAD_BYTES_MAX)), Err(431));
-        assert_eq!(field("PUT / HTTP/1.1\r\n\r\n"), Err(405));
-        assert_eq!(field("\0\0\0\x10\0\x12"), Err(400));
+        let request = Request::new("GET", "/?a=b", [].into_iter(), b"", ([127, 0, 0, 1], 1).into());
+        assert!(request.fields.get().is_none());
     }
 }

@@ -3,7 +3,7 @@
 
 use engine::batch::Codec;
 use engine::ids::{PartitionIndex, TopicPartition};
-use net::broker::shard::owner;
+use net::broker::placement::owner;
 use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
 use net::wire::client_quotas::{
     AlterClientQuotasRequest, Alteration, DescribeClientQuotasRequest, EntityPart, QuotaOp,

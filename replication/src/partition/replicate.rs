@@ -175,15 +175,6 @@ impl<E: Env> Partition<E> {
         self.0.replica.borrow_mut().follower_mut()?.take_refusal()
     }
 
-    /// The same as [`Partition::accept`]: the buffer that the records lie in makes no difference.
-    pub async fn accept_within<B: Deref<Target = [u8]>>(
-        &self,
-        delivery: &Delivery<B>,
-        _buffer: Option<&Slice>,
-    ) -> Accepted {
-        self.accept(delivery).await
-    }
-
     /// Applies a leader's response. Call it for one response at a time per partition, in order.
     pub async fn accept<B: Deref<Target = [u8]>>(&self, delivery: &Delivery<B>) -> Accepted {
         let partition = &self.0;

@@ -64,7 +64,7 @@ fn an_entry_allows_one_text_for_one_purpose() {
     let connector = |client: String| allowlist.connector(&properties(&client));
     let stores = "ssl.keystore.location=~node.pem | ssl.truststore.location=~ca.pem";
     assert!(connector(format!("{TLS} | {stores}")).unwrap().tls("localhost").unwrap().is_some());
-    let mut login = connector(format!("{BEARER}=file:~alice.jwt")).unwrap().sasl().unwrap();
+    let mut login = connector(format!("{BEARER}=file:~alice.jwt")).unwrap().sasl("").unwrap();
     let sent = login.step(b"").unwrap().unwrap();
     assert!(str::from_utf8(&sent).unwrap().contains(fuzz::JWT));
     refused(connector(format!("{BEARER}=file:~node.pem")), URLS);
@@ -121,7 +121,7 @@ fn java_options_and_placeholders_have_no_effect() {
          config.providers.file.class=FileConfigProvider | \
          sasl.jaas.config=PlainLoginModule required username=u password=\"{password}\";"
     ));
-    let mut login = Allowlist::default().connector(&client).unwrap().sasl().unwrap();
+    let mut login = Allowlist::default().connector(&client).unwrap().sasl("").unwrap();
     assert_eq!(*login.step(b"").unwrap().unwrap(), format!("\0u\0{password}").into_bytes());
 }
 

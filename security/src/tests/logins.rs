@@ -15,7 +15,7 @@ fn client(mechanism: &str, options: &str) -> sasl::Client {
         "security.protocol=SASL_PLAINTEXT | sasl.mechanism={mechanism} | \
          sasl.jaas.config=ScramLoginModule required {options};"
     );
-    Connector::of_client(&properties(&text)).unwrap().sasl().unwrap()
+    Connector::of_client(&properties(&text)).unwrap().sasl("").unwrap()
 }
 
 fn log_in(node: &Security, options: &str, now_ms: i64) -> Result<Principal, Failure> {

@@ -90,7 +90,7 @@ fn a_client_sends_its_token_with_extensions_and_takes_one_thread_at_a_time() {
                 sasl.oauthbearer.token.endpoint.url=file:~alice.jwt | \
                 sasl.jaas.config=OAuthBearerLoginModule required extension_a=b;";
     let connector = Connector::of_client(&properties(text)).unwrap();
-    let mut client = connector.sasl().unwrap();
+    let mut client = connector.sasl("").unwrap();
     let first = client.step(b"").unwrap().unwrap();
     assert_eq!(*first, format!("n,,\x01auth=Bearer {JWT}\x01a=b\x01\x01").into_bytes());
     assert_eq!(*client.step(b"{}").unwrap().unwrap(), [1]);

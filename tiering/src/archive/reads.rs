@@ -21,8 +21,7 @@ use super::Archive;
 use crate::block::Block;
 use crate::bucket::Fault;
 use crate::manifest::{Object, Run};
-use crate::remote::Need;
-use crate::remote::damaged;
+use crate::remote::{Need, damaged};
 
 /// Most offsets whose download has been asked for. Further readers wait without a task.
 const REQUESTS_MAX: usize = 1_024;
@@ -477,10 +476,5 @@ impl Archive {
             let archive = self.clone();
             self.host.spawn(true, Box::pin(async move { _ = archive.download(id, run).await }));
         }
-    }
-
-    /// The bytes in the cache of blocks, with those on their way.
-    pub fn cached_bytes(&self) -> usize {
-        self.cache.bytes.get()
     }
 }

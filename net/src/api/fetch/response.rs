@@ -9,9 +9,9 @@ use smallvec::SmallVec;
 
 use super::view::{Seen, Slot, View};
 use crate::api::leaders::Leaders;
+use crate::broker::admission::fetch_session::{Plan, Reported, TopicKey};
 use crate::broker::errors;
-use crate::broker::fetch_session::{Plan, Reported, TopicKey};
-use crate::broker::read::{Fault, Found, SlotRead};
+use crate::broker::partitions::read::{Fault, Found, SlotRead};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::wire::fetch::{

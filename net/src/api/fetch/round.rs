@@ -8,10 +8,11 @@ use futures_lite::future::zip;
 
 use super::view::Slots;
 use crate::broker::admission::grants::{Grant, Grants};
-use crate::broker::read::{self, OVERSIZED_WAIT_MAX, ReadSpec, Reader, SlotRead};
-use crate::broker::ready_set::{Ready, ReadySet, Watcher};
+use crate::broker::partitions::read;
+use crate::broker::partitions::read::{OVERSIZED_WAIT_MAX, ReadSpec, Reader, Ready, SlotRead};
 use crate::broker::routes::Use;
 use crate::broker::shard::Shard;
+use crate::broker::shard::ready_set::{ReadySet, Watcher};
 use crate::env::NetEnv;
 use crate::transport::budget::{Held, SMALL_BYTES};
 

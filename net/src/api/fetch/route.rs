@@ -9,8 +9,8 @@ use coordinator::image::Image;
 use engine::ids::{BrokerId, PartitionIndex};
 
 use crate::api::admin;
-use crate::broker::read::Route;
-use crate::broker::shard::Options;
+use crate::broker::options::Options;
+use crate::broker::partitions::read::Route;
 use crate::wire::fetch::FetchRequest;
 
 /// The replica id of `kafka-replica-verification`, which reads every replica.

@@ -15,12 +15,12 @@ use engine::time::Instant;
 use replication::Isolation;
 
 use super::route::Reach;
+use crate::broker::admission::fetch_session::{Key, TopicKey, Want};
 use crate::broker::errors;
-use crate::broker::fetch_session::{Key, TopicKey, Want};
 use crate::broker::partitions::Unavailable;
-use crate::broker::read::{ReadPart, ReadSpec, Route, SlotRead};
-use crate::broker::ready_set::{RESCAN_EVERY, Ready, ReadySet, Urgency};
+use crate::broker::partitions::read::{ReadPart, ReadSpec, Ready, Route, SlotRead};
 use crate::broker::shard::Shard;
+use crate::broker::shard::ready_set::{RESCAN_EVERY, ReadySet, Urgency};
 use crate::env::NetEnv;
 use crate::limits::Tenant;
 use crate::wire::ErrorCode;

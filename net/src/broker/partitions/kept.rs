@@ -16,9 +16,9 @@ use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use super::Partitions;
 use super::proof::{Progress, Unproven};
 use super::table::Place;
-use crate::broker::files::{Kept, Proven, discard};
-use crate::broker::holdings::Holdings;
-use crate::broker::log_dirs::topic_dir;
+use crate::broker::storage::files::{Kept, Proven, discard};
+use crate::broker::storage::holdings::Holdings;
+use crate::broker::storage::log_dirs::topic_dir;
 use crate::env::NetEnv;
 
 /// The pause between two looks at the rebuild. It doubles up to the second while nothing is removed.

@@ -26,8 +26,8 @@ use tiering::archive::Archive;
 use tiering::bucket::{Cause, Fault};
 
 use crate::broker::context::ShardContext;
-use crate::broker::holdings::Holdings;
-use crate::broker::inventory;
+use crate::broker::storage::holdings::Holdings;
+use crate::broker::storage::inventory;
 use crate::broker::storage::losses::{self, Loss};
 use crate::env::NetEnv;
 

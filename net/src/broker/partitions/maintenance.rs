@@ -14,10 +14,8 @@ use futures_lite::future;
 use replication::Partition;
 
 use crate::broker::concurrency::overlapped;
-use crate::broker::extents::{PAUSES_PER_FULL_ROUND, ROUND_PAUSE, WRITES_PER_PAUSE};
-use crate::broker::opening;
-use crate::broker::partitions::Partitions;
-use crate::broker::producers;
+use crate::broker::partitions::{Partitions, opening, producers};
+use crate::broker::storage::extents::{PAUSES_PER_FULL_ROUND, ROUND_PAUSE, WRITES_PER_PAUSE};
 use crate::env::NetEnv;
 
 /// The least time between two rounds of chores.

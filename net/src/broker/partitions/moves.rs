@@ -15,12 +15,12 @@ use engine::env::{File, Open, Queue, Trouble};
 use engine::ids::{BrokerEpoch, TopicPartition};
 use engine::log::moving::{has_mark, remove_mark, unfinished};
 
+use crate::broker::admission::usage::Meter;
 use crate::broker::context::ShardContext;
-use crate::broker::files::{discard, size};
-use crate::broker::log_dirs::partition_dir;
 pub use crate::broker::partitions::pending_moves::{Move, Moves};
 use crate::broker::partitions::{Partitions, Unavailable};
-use crate::broker::usage::Meter;
+use crate::broker::storage::files::{discard, size};
+use crate::broker::storage::log_dirs::partition_dir;
 use crate::config::dynamic::MOVE_RATE;
 use crate::env::NetEnv;
 

@@ -22,7 +22,7 @@ pub struct Moves {
 /// A partition that goes to another directory.
 #[derive(Clone)]
 pub struct Move {
-    /// Its place in [`crate::broker::log_dirs::LogDirs::all`].
+    /// Its place in [`crate::broker::storage::log_dirs::LogDirs::all`].
     pub to: usize,
     /// How far the copy is.
     pub progress: Rc<Progress>,

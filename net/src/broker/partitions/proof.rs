@@ -15,7 +15,7 @@ use engine::log::Limit;
 use engine::mutants::is_active;
 
 use super::Partitions;
-use crate::broker::holdings::Holdings;
+use crate::broker::storage::holdings::Holdings;
 use crate::env::NetEnv;
 use crate::wire::ErrorCode;
 use crate::wire::health::{OffsetRange, ReadReplicaRequest, ReadReplicaResponse};

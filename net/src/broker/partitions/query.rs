@@ -16,9 +16,9 @@ use replication::{Isolation, Partition};
 
 use crate::broker::concurrency::overlapped;
 use crate::broker::deadline::in_time;
-use crate::broker::moves::{self, Move};
-use crate::broker::partitions::{Partitions, Unavailable};
-use crate::broker::read::Fault;
+use crate::broker::partitions::moves::Move;
+use crate::broker::partitions::read::Fault;
+use crate::broker::partitions::{Partitions, Unavailable, moves};
 use crate::env::NetEnv;
 use crate::limits::Tenant;
 
@@ -73,7 +73,7 @@ pub enum Query {
     Move {
         /// The partition.
         id: TopicPartition,
-        /// The directory's place in [`crate::broker::log_dirs::LogDirs::all`].
+        /// The directory's place in [`crate::broker::storage::log_dirs::LogDirs::all`].
         to: usize,
     },
 }
@@ -125,7 +125,7 @@ pub struct Size {
     pub start: Offset,
     /// Log end offset.
     pub end: Offset,
-    /// In which log directory it is: its place in [`crate::broker::log_dirs::LogDirs::all`].
+    /// In which log directory it is: its place in [`crate::broker::storage::log_dirs::LogDirs::all`].
     pub dir: usize,
     /// The future copy in another directory: the directory, its bytes, and its lag in offsets.
     pub future: Option<(usize, u64, u64)>,

@@ -15,7 +15,7 @@ use super::lost::{self, Defect};
 use super::proof::Progress;
 use super::table::Place;
 use super::{Partitions, is_short};
-use crate::broker::files::{Proven, set_aside};
+use crate::broker::storage::files::{Proven, set_aside};
 use crate::env::NetEnv;
 
 /// Pause before trying again to rebuild a damaged copy, when no other replica was complete.

@@ -17,8 +17,8 @@ use replication::Partition;
 
 use super::lost::Defect;
 use super::proof::Progress;
-use crate::broker::holdings::Holdings;
 use crate::broker::partitions::Partitions;
+use crate::broker::storage::holdings::Holdings;
 use crate::env::NetEnv;
 use crate::transport::link::LinkError;
 use crate::wire::ErrorCode;

@@ -6,7 +6,7 @@ use engine::ids::BrokerId;
 use replication::Partition;
 use replication::role::{self, Assignment};
 
-pub use crate::broker::isr::alter_partitions;
+use crate::broker::shard::isr::alter_partitions;
 use crate::env::NetEnv;
 
 /// A partition's assignment in the image, in the form that replicas use.

@@ -18,8 +18,7 @@ use engine::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use engine::wait::Watch;
 use replication::Partition;
 
-use crate::broker::admission::replica_rates::Limits;
-pub use crate::broker::admission::replica_rates::Throttle;
+use crate::broker::admission::replica_rates::{Limits, Throttle};
 use crate::broker::context::ShardContext;
 use crate::config::dynamic::{FOLLOWER_RATE, LEADER_RATE};
 use crate::env::NetEnv;

@@ -12,7 +12,7 @@ use tiering::archive::DetachedJob;
 
 use super::Partitions;
 use super::table::Place;
-use crate::broker::log_dirs::Stored;
+use crate::broker::storage::log_dirs::Stored;
 use crate::env::NetEnv;
 
 /// A partition that is to move begins no long work for this time, which covers the next attempt.

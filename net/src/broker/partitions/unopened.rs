@@ -6,7 +6,7 @@ use std::ops::Bound;
 use engine::ids::{TopicId, TopicPartition};
 use engine::wait::Watch;
 
-use crate::broker::log_dirs::range_of;
+use crate::broker::storage::log_dirs::range_of;
 
 /// Partitions that the image assigns to a shard and that are not open yet, unless a request opened them.
 #[derive(Default)]

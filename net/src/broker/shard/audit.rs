@@ -19,10 +19,10 @@ use engine::wait::Watch;
 use futures_lite::future;
 
 use crate::broker::deadline::in_time;
-use crate::broker::files::{Kept, size};
-use crate::broker::holdings::Holdings;
-use crate::broker::log_dirs::{copies, topic_dir};
 use crate::broker::shard::Shard;
+use crate::broker::storage::files::{Kept, size};
+use crate::broker::storage::holdings::Holdings;
+use crate::broker::storage::log_dirs::{copies, topic_dir};
 use crate::broker::storage::losses::{Cause, Loss};
 use crate::env::NetEnv;
 

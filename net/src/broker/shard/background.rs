@@ -9,13 +9,12 @@ use engine::env::Queue;
 use engine::ids::TopicId;
 use futures_lite::future;
 
-use crate::broker::cleaner;
 use crate::broker::concurrency::overlapped;
-use crate::broker::inventory;
-use crate::broker::log_dirs::topic_dir;
-use crate::broker::maintenance::{self, CHORES_EVERY_MIN};
-use crate::broker::shard::Shard;
-use crate::broker::strays;
+use crate::broker::partitions::maintenance::CHORES_EVERY_MIN;
+use crate::broker::partitions::{cleaner, maintenance};
+use crate::broker::shard::{Shard, strays};
+use crate::broker::storage::inventory;
+use crate::broker::storage::log_dirs::topic_dir;
 use crate::env::NetEnv;
 
 /// Begins the rounds of a shard.

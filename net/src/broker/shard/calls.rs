@@ -17,10 +17,9 @@ use engine::histogram::raise;
 use engine::ids::TopicPartition;
 use futures_lite::future;
 
-use crate::broker::mesh::{self, Answering};
 use crate::broker::routes::Use;
-pub use crate::broker::shard::{Call, ShardEnds, ShardMesh};
-use crate::broker::shard::{Erased, Shard};
+use crate::broker::shard::mesh::Answering;
+use crate::broker::shard::{Call, Erased, Shard, ShardEnds, ShardMesh, mesh};
 use crate::env::NetEnv;
 use crate::limits::Tenant;
 

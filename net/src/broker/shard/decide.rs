@@ -3,8 +3,8 @@
 use coordinator::controller::{Reply, Request, Why};
 use engine::time::Instant;
 
+use crate::broker::admission::queues::Work;
 use crate::broker::deadline::{DECISION_ENTRIES_MAX, NoReply, after, in_time};
-use crate::broker::queues::Work;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use engine::env::Queue;
 
-use crate::broker::append::{Appended, Appending, Outcome, ProduceCall, is_plain, open_all};
-use crate::broker::calls::Reply;
+use crate::broker::partitions::append::{
+    Appended, Appending, Outcome, ProduceCall, is_plain, open_all,
+};
 use crate::broker::shard::Shard;
+use crate::broker::shard::calls::Reply;
 use crate::env::NetEnv;
 
 /// Most batches of one call that are appended while the other calls of its shard wait.

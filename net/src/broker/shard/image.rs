@@ -8,9 +8,8 @@ use coordinator::image::Image;
 use coordinator::image::delta::Delta;
 use tiering::remote::Access;
 
-use crate::broker::key_stores;
 use crate::broker::options::Options;
-use crate::broker::shard::Shard;
+use crate::broker::shard::{Shard, key_stores};
 use crate::config::dynamic::Dynamic;
 use crate::env::NetEnv;
 

@@ -10,11 +10,10 @@ use engine::env::{Env, Queue};
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use engine::wait::Watch;
 use futures_lite::future;
-use replication::Partition;
 use replication::messages::{AlterIsr, IsrAnswer};
-use replication::role;
+use replication::{Partition, role};
 
-use crate::broker::lost;
+use crate::broker::partitions::lost;
 use crate::broker::shard::{Shard, handover};
 use crate::env::NetEnv;
 

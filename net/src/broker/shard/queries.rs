@@ -3,7 +3,8 @@
 use coordinator::quorum::Status;
 
 use crate::broker::context::Voters;
-use crate::broker::query::{self, Query, QueryResult};
+use crate::broker::partitions::query;
+use crate::broker::partitions::query::{Query, QueryResult};
 use crate::broker::routes::Use;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;

@@ -24,11 +24,11 @@ use std::time::Duration;
 use engine::wait::Subscription;
 use futures_lite::future::{self, BoxedLocal};
 
-use crate::broker::calls::Awaited;
+use crate::broker::partitions::read;
+use crate::broker::partitions::read::{Events, Ready, SlotRead};
 use crate::broker::partitions::table::IdMap;
-use crate::broker::read::{self, SlotRead};
-pub use crate::broker::read::{Events, Ready};
 use crate::broker::shard::Shard;
+use crate::broker::shard::calls::Awaited;
 use crate::env::NetEnv;
 
 /// How often a reader reads all its partitions anyway. Retention and compaction raise no watch.

@@ -9,11 +9,11 @@ use engine::ids::TopicPartition;
 use engine::wait::Turns;
 use replication::Partition;
 
+use crate::broker::admission::fetch_session::Sessions;
 use crate::broker::context::ShardContext;
-use crate::broker::fetch_session::Sessions;
-use crate::broker::mesh::Mesh;
 use crate::broker::options::Options;
 use crate::broker::partitions::Partitions;
+use crate::broker::shard::mesh::Mesh;
 use crate::broker::shard::{Call, Inner, IsrChanges, Shard, ShardEnds};
 use crate::env::NetEnv;
 use crate::transport::budget::Budget;

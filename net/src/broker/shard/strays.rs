@@ -7,10 +7,10 @@ use coordinator::quorum::rebuild::rebuilds_at;
 use engine::ids::{TopicId, TopicPartition};
 use futures_lite::future;
 
-use crate::broker::files::Kept;
-use crate::broker::inventory;
-use crate::broker::log_dirs::{copies, partition_dir, stored};
 use crate::broker::shard::Shard;
+use crate::broker::storage::files::Kept;
+use crate::broker::storage::inventory;
+use crate::broker::storage::log_dirs::{copies, partition_dir, stored};
 use crate::env::NetEnv;
 
 /// Finishes the removals that an earlier run had begun, and removes the empty directories and the inventories of deleted topics.

@@ -17,7 +17,7 @@ use engine::log::recovery::Extent;
 use engine::log::{Log, Shared};
 use engine::wait::Turns;
 
-use crate::broker::inventory;
+use crate::broker::storage::inventory;
 
 /// Divides a sector, so that a write tears no other slot.
 const SLOT_BYTES: usize = 32;

@@ -31,10 +31,10 @@ use engine::time::Instant;
 use engine::{Store, StoreOptions};
 
 use crate::broker::concurrency::overlapped;
-use crate::broker::extents::{self, Extents};
-use crate::broker::files::discarded;
-use crate::broker::inventory;
+use crate::broker::storage::extents::Extents;
+use crate::broker::storage::files::discarded;
 use crate::broker::storage::losses::{Loss, Losses};
+use crate::broker::storage::{extents, inventory};
 use crate::metrics::health::DirHealth;
 
 mod transfer;

@@ -20,7 +20,7 @@ use engine::time::Instant;
 use futures_lite::future;
 
 use super::disk_use::Samples;
-use crate::broker::log_dirs::LogDir;
+use crate::broker::storage::log_dirs::LogDir;
 
 /// The probe's file in a log directory.
 const PROBE_FILE: &str = ".probe";

@@ -4,9 +4,8 @@
 //! the [list](super::log_dirs) of all directories, so any one of them can be lost. Only the metadata is stored once,
 //! and it is found where it is. A node that would begin a new cluster beside its old data does not start.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use coordinator::cluster::ClusterId;
 use coordinator::metadata::directory;
@@ -18,7 +17,7 @@ use super::data_dir::{check_identity, keep_identity, stored_identity};
 use super::log_dirs::DirList;
 use super::metadata_dir::{is_same, metadata_holder, metadata_home, place_metadata};
 use super::{DataLock, Failed, Identity, Reserve, Session};
-use crate::broker::log_dirs::{LogDir, LogDirs};
+use crate::broker::storage::log_dirs::{LogDir, LogDirs};
 use crate::config::BrokerConfig;
 
 /// The directories of a running node.
@@ -62,7 +61,7 @@ impl Directories {
         }
         let is_alone = config.cluster.is_none();
         let mut session =
-            Session::begin_with(lock, &list.session_source(), &log_dirs, is_alone, &random)?;
+            Session::begin(lock, &list.session_source(), &log_dirs, is_alone, &random)?;
         drop(reserves);
         list.begin(session.run, holder.as_deref())?;
         // After the list, which remembers that a directory is an older copy although it gets the newest session.

@@ -17,7 +17,7 @@ use coordinator::cluster::{DirectoryId, Incarnation};
 use super::metadata_dir::{has_metadata, is_same};
 use super::session::{self, SESSION_FILE};
 use super::{DataLock, Failed, Reserve};
-use crate::broker::log_dirs::{LogDir, LogDirs};
+use crate::broker::storage::log_dirs::{LogDir, LogDirs};
 use files::{List, Listed, NOTE_FILE, Note, State, read_list, read_note, write_list, write_note};
 
 mod files;

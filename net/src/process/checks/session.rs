@@ -10,10 +10,9 @@
 //! a copy. The controller compares the run that registered last with those in the file ([`Past`]).
 //! And the file records its own creation time, which no copy of a file shares.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
+use std::{fs, io};
 
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::controller::{Loss, Past};
@@ -69,20 +68,10 @@ struct Noted {
 }
 
 impl Session {
-    /// Begins a run: reads how the last one ended, and records this one. `random` names the run,
+    /// Begins a run: reads how the last one ended from the record in `dir`, and records this one. `random` names the run,
     /// and the directory if it has no name. If this node `is_alone`, no remote controller needs to
-    /// learn of losses. Durable before this returns.
+    /// learn of losses. The broker has `more_dirs` beside `dir`. Durable before this returns.
     pub fn begin(
-        lock: &DataLock,
-        dir: &Path,
-        is_alone: bool,
-        random: impl Fn() -> [u64; 2],
-    ) -> Result<Session, Failed> {
-        Session::begin_with(lock, dir, &[], is_alone, random)
-    }
-
-    /// Begins a run from the record in `dir`, for a broker that has `more_dirs` beside it.
-    pub fn begin_with(
         _lock: &DataLock,
         dir: &Path,
         more_dirs: &[PathBuf],
@@ -309,7 +298,7 @@ mod tests {
     fn begin(dir: &Path) -> Result<Session, Failed> {
         thread_local!(static WORDS: Cell<u64> = const { Cell::new(0) });
         let lock = DataLock::take(dir).unwrap();
-        Session::begin(&lock, dir, false, || [1, WORDS.replace(WORDS.get() + 1)])
+        Session::begin(&lock, dir, &[], false, || [1, WORDS.replace(WORDS.get() + 1)])
     }
 
     fn tell(session: &mut Session) {

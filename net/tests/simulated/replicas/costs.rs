@@ -2,7 +2,7 @@
 
 use engine::env::sim::SimEnv;
 use engine::ids::{PartitionIndex, TopicId};
-use net::broker::shard::owner;
+use net::broker::placement::owner;
 use net::metrics::Stage;
 use net::transport::link::Link;
 

@@ -8,8 +8,8 @@ use engine::ids::TopicPartition;
 
 use super::world::World;
 use super::{BROKERS, SEEDS, each_seed, produce_to_all};
-use net::broker::log_dirs::{LogDir, LogDirs};
-use net::broker::shard::Options;
+use net::broker::options::Options;
+use net::broker::storage::log_dirs::{LogDir, LogDirs};
 use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, RequestTopic};
 
 const DIRS: [&str; 2] = ["/data", "/more"];

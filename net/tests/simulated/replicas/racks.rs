@@ -1,6 +1,6 @@
 //! Consumers that read from a follower in their rack (KIP-392).
 
-use net::broker::shard::Options;
+use net::broker::options::Options;
 use net::transport::link::Link;
 use replication::mutant::Mutant;
 

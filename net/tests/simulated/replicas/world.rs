@@ -27,10 +27,10 @@ use engine::wait::Watch;
 use replication::Partition;
 use replication::config::ReplicationConfig;
 
-use net::broker::isr;
-use net::broker::log_dirs::{LogDir, LogDirs};
-use net::broker::mesh::Ends;
-use net::broker::shard::{Options, QuorumOptions, Shard};
+use net::broker::options::{Options, QuorumOptions};
+use net::broker::shard::mesh::Ends;
+use net::broker::shard::{Shard, isr};
+use net::broker::storage::log_dirs::{LogDir, LogDirs};
 use net::config::{Inputs, resolve};
 use net::env::sim::SimNet;
 use net::env::{LANE_LEN_MAX, mesh};
@@ -188,13 +188,13 @@ impl World {
                 node::listen(shard, bindings).await.expect("the bindings are there");
                 shard.env().spawn(
                     Queue::Background,
-                    net::broker::opening::open_own(shard.partitions().clone()),
+                    net::broker::partitions::opening::open_own(shard.partitions().clone()),
                 );
                 shard.env().spawn(Queue::Replication, follower::run(shard.clone()));
                 shard.env().spawn(Queue::Replication, isr::alter_partitions(shard.clone()));
                 shard.env().spawn(
                     Queue::Background,
-                    net::broker::maintenance::store_extents(shard.partitions().clone()),
+                    net::broker::partitions::maintenance::store_extents(shard.partitions().clone()),
                 );
                 net::broker::partitions::repair::begin(shard.partitions());
                 let losing = shard.clone();
@@ -202,7 +202,8 @@ impl World {
                     node::lose_log_dirs(&losing, &|| {}).await;
                 });
             }
-            let sweep = net::broker::strays::sweep(shards[0].clone(), Duration::from_millis(100));
+            let sweep =
+                net::broker::shard::strays::sweep(shards[0].clone(), Duration::from_millis(100));
             shards[0].env().spawn(Queue::Background, sweep);
             lives.borrow_mut().insert(id, shards);
         });

@@ -9,7 +9,7 @@ use engine::Store;
 use engine::batch::Header;
 use engine::ids::{Offset, PartitionIndex, TopicPartition};
 use engine::log::{Limit, Log};
-use net::broker::log_dirs::partition_dir;
+use net::broker::storage::log_dirs::partition_dir;
 use net::config::topic::effective;
 
 use super::machine::Machine;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use engine::env::Open;
 use engine::env::sim::{End, Node};
 use engine::ids::{BrokerId, TopicPartition};
-use net::broker::log_dirs::partition_dir;
+use net::broker::storage::log_dirs::partition_dir;
 
 use super::machine::Role;
 use super::world::{TOPICS, World};

@@ -16,8 +16,8 @@ use engine::env::{Env, Queue};
 use engine::ids::BrokerId;
 use engine::store::Routing;
 use engine::wait::Watch;
-use net::broker::mesh::Ends;
-use net::broker::shard::{Options, QuorumOptions};
+use net::broker::options::{Options, QuorumOptions};
+use net::broker::shard::mesh::Ends;
 use net::config::{Inputs, Resolved, resolve};
 use net::env::sim::SimNet;
 use net::env::{LANE_LEN_MAX, NetEnv, mesh};
@@ -25,12 +25,11 @@ use net::metrics::Metrics;
 use net::process::node::{Process, run_coordinator, run_shard};
 use security::Security;
 
-use super::Mutant;
 use super::bucket::SimBucket;
 use super::groups::{ASSIGNMENT_INTERVAL, GroupNumbers, HEARTBEAT};
-use super::identities;
 use super::single::Limits;
 use super::tiers::TierNumbers;
+use super::{Mutant, identities};
 
 /// Where clients come in …
 pub const CLIENT_PORT: u16 = 9092;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use engine::batch::batches;
 use engine::env::sim::End;
 use engine::ids::{PartitionIndex, TopicPartition};
-use net::broker::log_dirs::partition_dir;
+use net::broker::storage::log_dirs::partition_dir;
 
 use super::machine::{Machine, Role};
 use super::oracle::{Invariant, Kept, broken};

@@ -14,8 +14,8 @@ use engine::env::sim::Random;
 use engine::env::{Env, Queue};
 use engine::ids::TopicId;
 use engine::wait::Watch;
-use net::broker::log_dirs::{LogDir, LogDirs};
-use net::broker::shard::Options;
+use net::broker::options::Options;
+use net::broker::storage::log_dirs::{LogDir, LogDirs};
 use net::wire::ErrorCode;
 use net::wire::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic,

@@ -14,7 +14,7 @@ use engine::env::sim::{End, Node, Random, Sim};
 use engine::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::wait::Watch;
 use futures_lite::future;
-use net::broker::shard::Options;
+use net::broker::options::Options;
 use net::wire::delete_topics::DeleteTopicsRequest;
 use net::wire::elect_leaders::ElectLeadersRequest;
 use net::wire::restore::{RestoreTopicRequest, RestoreTopicResponse};
