@@ -15,6 +15,7 @@ pub mod lane;
 mod names;
 pub mod port;
 pub mod real;
+#[cfg(feature = "sim")]
 pub mod sim;
 
 /// How many values a lane holds at most unless said otherwise. Below 1,024 two busy shards spend

@@ -9,6 +9,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use config::IMAGE_DEFAULT;
+use config::internal::InternalTopic;
 use coordinator::cluster::Topic;
 use coordinator::controller::{self, NewTopic, USUAL_REPLICAS, Why};
 use coordinator::group::config::RECORDS_BYTES_MAX;
@@ -22,16 +24,14 @@ use coordinator::transaction::Transactions;
 use engine::env::Queue;
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 use replication::Partition;
+use wire::ErrorCode;
 
 use crate::broker::routes::Use;
 use crate::broker::shard::Shard;
 use crate::broker::shard::decide::ask_controller;
 use crate::broker::{deadline, errors};
-use crate::config::IMAGE_DEFAULT;
-use crate::config::internal::InternalTopic;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
-use crate::wire::ErrorCode;
 
 pub mod groups;
 pub mod markers;
@@ -291,7 +291,7 @@ fn replication_in_cluster<E: NetEnv>(
         has_room && options.settings.iter().any(|it| it.name == name && it.source == IMAGE_DEFAULT)
     };
     let factor = match topic {
-        groups::OFFSETS_TOPIC => "offsets.topic.replication.factor",
+        coordinator::cluster::names::OFFSETS_TOPIC => "offsets.topic.replication.factor",
         _ => "transaction.state.log.replication.factor",
     };
     let replicas = if gives_way(factor) { USUAL_REPLICAS } else { settings.replicas };

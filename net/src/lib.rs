@@ -6,14 +6,13 @@
 //!
 //! ## Rooms
 //!
-//! Each room imports only those before it; `tests/tidy.rs` checks that.
+//! The codec ([`wire`]) and the settings ([`config`]) are crates of their own. Each room imports only those before it;
+//! `tests/tidy.rs` checks that.
 //!
 //! | room | holds |
 //! |---|---|
-//! | [`wire`] | frames to messages and back, and the table of APIs |
 //! | [`env`](mod@env) | traits for sockets and for queues between shards: on epoll, io_uring and the simulator |
-//! | [`config`], [`limits`], [`metrics`] | the settings; the limits and their primitives; the counters |
-//! | [`client`], [`history`] | a small blocking client, and a checker of what clients saw: for tests and tools |
+//! | [`limits`], [`metrics`] | the limits and their primitives; the counters |
 //! | [`transport`] | TLS, framing, the memory budget, links to other nodes |
 //! | [`broker`] | a shard, its partitions, and calls between shards |
 //! | [`replica`] | the leader's and the follower's side of replication |
@@ -51,11 +50,8 @@
 
 pub mod api;
 pub mod broker;
-pub mod client;
 pub mod cluster;
-pub mod config;
 pub mod env;
-pub mod history;
 pub mod hosted;
 pub mod limits;
 pub mod metrics;
@@ -66,6 +62,5 @@ mod scaling;
 pub mod server;
 mod share;
 pub mod transport;
-pub mod wire;
 
 pub use process::embedded::EmbeddedBroker;

@@ -15,10 +15,10 @@ use engine::env::Env;
 use engine::histogram::{Counted, Histogram, raise};
 use engine::store::{Figure, Usage};
 use replication::Acks;
+use wire::ErrorCode;
+use wire::apis::APIS;
 
 use crate::limits::hits::Hits;
-use crate::wire::ErrorCode;
-use crate::wire::apis::APIS;
 
 pub mod health;
 pub mod links;
@@ -130,7 +130,6 @@ pub struct ShardMetrics {
 /// How much one shard has slowed clients and replicas down.
 #[doc(hidden)]
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Throttles {
     /// Responses that have asked a client to pause, in the order of [`Throttles::KINDS`].
     pub pauses: [AtomicU64; 4],
@@ -202,7 +201,7 @@ impl ShardMetrics {
     /// Records the duration of a request stage of this API.
     pub fn took(&self, api: i16, stage: Stage, time: Duration) {
         // APIs between nodes are not counted.
-        if let Some(at) = crate::wire::apis::position(api) {
+        if let Some(at) = wire::apis::position(api) {
             self.requests[at][stage as usize].note(time);
         }
     }

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
+use config::{BrokerConfig, Resolved, listeners};
 use coordinator::cluster::ClusterId;
 use engine::env::activity::Activity;
 use engine::env::real::RealEnv;
@@ -21,7 +22,6 @@ use crate::broker::options::{Options, QuorumOptions};
 use crate::broker::shard::ShardEnds;
 use crate::broker::shard::mesh::Ends;
 use crate::broker::storage::log_dirs::LogDirs;
-use crate::config::{BrokerConfig, Resolved, listeners};
 use crate::env::lane::{LaneRx, LaneTx, lane};
 use crate::env::port::Binding;
 use crate::env::{LANE_LEN_MAX, LaneEnds, LaneReceive, LaneSend, mesh};
@@ -179,7 +179,7 @@ fn serve(
             Security::of_node(&config.security, for_brokers, for_controllers).map_err(|_| why)
         });
     let security = Arc::new(security?);
-    security.guard_hosts(&crate::config::listeners::advertised_hosts(config));
+    security.guard_hosts(&config::listeners::advertised_hosts(config));
     security.watch()?;
     hangup.map(|it| it.handle(security.clone(), config.security.audit_file.clone())).transpose()?;
     if let Some(path) = &config.security.audit_file {

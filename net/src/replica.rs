@@ -17,12 +17,11 @@ use replication::messages::{AnswerPart, FetchAsk, FetchFault, FetchPart, Outcome
 use replication::role::PartitionEpoch;
 use replication::stream::Head;
 use smallvec::SmallVec;
-
-use crate::wire::fetch::{
+use wire::fetch::{
     EpochEndOffset, FetchRequest, FetchResponse, ForgottenTopic, ReplicaState, RequestPartition,
     RequestTopic, ResponsePartition,
 };
-use crate::wire::{Encoded, ErrorCode, Records, encode_request};
+use wire::{Encoded, ErrorCode, Records, encode_request};
 
 pub mod follower;
 pub mod leader;

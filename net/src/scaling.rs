@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use config::placement::Mode;
 use coordinator::cluster::names::is_internal;
 use engine::ids::{TopicId, TopicPartition};
 use engine::time::Instant;
@@ -21,7 +22,6 @@ use futures_lite::future;
 
 use crate::broker::routes::Transfer;
 use crate::broker::shard::Shard;
-use crate::config::placement::Mode;
 use crate::env::NetEnv;
 
 mod layout;

@@ -35,6 +35,7 @@ use engine::env::{Queue, Region};
 use engine::wait::{Pass, Watch};
 use futures_lite::{FutureExt, future};
 use security::Principal;
+use wire::{DecodeError, HeaderError, RESPONSE_BYTES_MAX};
 
 use crate::api::context::{Client, Listener, Policy};
 use crate::api::fetch::KeptView;
@@ -52,7 +53,6 @@ use crate::transport::budget::{Account, LongRequest};
 use crate::transport::channel::{Channel, Tls};
 use crate::transport::frame::Frame;
 use crate::transport::inbox::{Inbox, InboxError};
-use crate::wire::{DecodeError, HeaderError, RESPONSE_BYTES_MAX};
 
 pub(crate) mod accept;
 mod affinity;
@@ -140,7 +140,7 @@ enum End {
     #[error("malformed {api} request: {error}")]
     Body { api: &'static str, error: DecodeError },
     #[error("a produce without acks failed with {0:?}")]
-    Unacknowledged(crate::wire::ErrorCode),
+    Unacknowledged(wire::ErrorCode),
     #[error(
         "a response of {0} bytes is larger than the limit, which follows memory.bytes up to {RESPONSE_BYTES_MAX}"
     )]

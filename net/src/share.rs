@@ -18,13 +18,13 @@ use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{Reply, Request};
 use coordinator::group::share::config::Settings;
 use coordinator::group::share::{self, Action, Fault};
+use wire::ErrorCode;
 
 use crate::broker::admission::share_session::{MemberKey, ShareSessions};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;
 use crate::limits::Tenant;
-use crate::wire::ErrorCode;
 
 mod batches;
 pub(crate) mod dead_letters;

@@ -7,13 +7,13 @@ use coordinator::cluster::Cluster;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{AccessEdit, Edited, Refusal, Reply, Request, admit_access};
 use engine::log::Aside;
+use wire::{Encoded, ErrorCode, Message, encode_response};
 
 use super::context::RequestContext;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
-use crate::wire::{Encoded, ErrorCode, Message, encode_response};
 
 /// How long a handler waits for the controller. These requests have no timeout of their own.
 const DECISION_WAIT_MS: i32 = 30_000;

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use coordinator::cluster::Cluster;
 use coordinator::cluster::acl::{Acl, Filter, Operation, PatternType, Permission, ResourceType};
 use coordinator::controller::AccessEdit;
+use wire::alter_acls::{
+    AclCreation, AclCreationResult, AclFilter, CreateAclsRequest, CreateAclsResponse,
+    DeleteAclsRequest, DeleteAclsResponse, FilterResult, MatchingAcl,
+};
+use wire::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
+use wire::{DecodeError, Encoded, ErrorCode, Reader, describe_acls};
 
 use super::access::{self, Encoder, Refused, error_of, invalid};
 use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::alter_acls::{
-    AclCreation, AclCreationResult, AclFilter, CreateAclsRequest, CreateAclsResponse,
-    DeleteAclsRequest, DeleteAclsResponse, FilterResult, MatchingAcl,
-};
-use crate::wire::describe_acls::{self, DescribeAclsRequest, DescribeAclsResponse};
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// In a filter, the code that matches every value.
 const ANY: i8 = 1;

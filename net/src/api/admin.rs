@@ -11,6 +11,7 @@ use coordinator::cluster::{Broker, Endpoint, Partition};
 use coordinator::controller::{Refusal, Reply, Request};
 use coordinator::image::Image;
 use engine::ids::{PartitionIndex, TopicPartition};
+use wire::ErrorCode;
 
 use super::context::RequestContext;
 use crate::broker::errors;
@@ -19,7 +20,6 @@ use crate::broker::partitions::query::{Query, QueryResult};
 use crate::broker::shard::Shard;
 use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
-use crate::wire::ErrorCode;
 
 /// Longest body of any request except Produce, in bytes. A client that sends a longer one loses its
 /// connection. Handling a request takes more memory than its bytes (many times more if it names

@@ -1,17 +1,26 @@
 //! AlterConfigs and IncrementalAlterConfigs change the settings of topics, groups and brokers.
 //! Follows Kafka's `ConfigAdminManager.preprocess`, then its controller.
 //!
-//! Dynamic broker settings are validated here, where they are known ([`crate::config::dynamic`]).
+//! Dynamic broker settings are validated here, where they are known ([`config::dynamic`]).
 //! The controller stores them like the settings of a group.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use config::{connections, dynamic};
 use coordinator::cluster::acl::Operation;
 use coordinator::cluster::{NO_GROUP, Overrides, broker_settings};
 use coordinator::controller::{Change, ConfigChange, Edit, Refusal, Reply, Request};
 use engine::config::Kind;
 use engine::ids::BrokerId;
+use wire::alter_configs::{
+    APPEND, AlterConfigsRequest, AlterConfigsResponse, ChangedEntry, DELETE,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, Outcome, SET, SUBTRACT,
+};
+use wire::describe_configs::{
+    RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_GROUP, RESOURCE_TOPIC,
+};
+use wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use super::describe_configs::authorize;
@@ -19,16 +28,7 @@ use super::loggers;
 use crate::broker::errors;
 use crate::broker::shard::decide::ask_controller;
 use crate::broker::shard::{Shard, key_stores};
-use crate::config::{connections, dynamic};
 use crate::env::NetEnv;
-use crate::wire::alter_configs::{
-    APPEND, AlterConfigsRequest, AlterConfigsResponse, ChangedEntry, DELETE,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, Outcome, SET, SUBTRACT,
-};
-use crate::wire::describe_configs::{
-    RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_GROUP, RESOURCE_TOPIC,
-};
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// How long the handler waits for the controller. These requests have no timeout of their own.
 const DECISION_WAIT_MS: i32 = 30_000;

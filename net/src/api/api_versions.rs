@@ -5,15 +5,15 @@ use std::sync::LazyLock;
 
 use coordinator::cluster::features::FEATURES;
 use coordinator::image::Image;
+use wire::api_versions::{
+    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeature, SupportedFeature,
+};
+use wire::apis::{API_VERSIONS, APIS};
+use wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::api_versions::{
-    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeature, SupportedFeature,
-};
-use crate::wire::apis::{API_VERSIONS, APIS};
-use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
 /// The table of APIs, in the form of the response.
 static TOLD: LazyLock<Vec<ApiVersion>> = LazyLock::new(|| {
@@ -32,7 +32,7 @@ pub fn api_versions<E: NetEnv>(
     context: RequestContext<'_>,
     mut body: Reader<'_>,
 ) -> Result<Encoded, DecodeError> {
-    let api = crate::wire::apis::lookup(API_VERSIONS).expect("it is in the table");
+    let api = wire::apis::lookup(API_VERSIONS).expect("it is in the table");
     if !api.accepts(context.version) {
         let error_code = ErrorCode::UnsupportedVersion;
         return Ok(RequestContext { version: 0, ..context }.encode(&response(error_code)));

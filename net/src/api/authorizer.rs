@@ -17,14 +17,14 @@ use coordinator::cluster::usage::Owner;
 use coordinator::group::consumer::topics::Visible;
 use coordinator::image::Image;
 use security::{Principal, Settings};
+use wire::ErrorCode;
+use wire::metadata::OPERATIONS_UNKNOWN;
 
 use super::context::{Client, Policy, RequestContext, Role};
 use crate::broker::admission::usage::Meter;
 use crate::broker::errors;
 use crate::broker::options::Options;
 use crate::limits::Limit;
-use crate::wire::ErrorCode;
-use crate::wire::metadata::OPERATIONS_UNKNOWN;
 
 /// The log target of denied requests and failed logins. Its lines have a rate limit of their own, so
 /// that a flood of them cannot hide a change.

@@ -6,18 +6,18 @@ use coordinator::cluster::Cluster;
 use coordinator::cluster::acl::Operation;
 use coordinator::cluster::quota::{self, ENTITY_TYPES, Entity, Value};
 use coordinator::controller::AccessEdit;
+use wire::client_quotas::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, Alteration, AlteredEntity, Component,
+    DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribedEntity, EntityPart,
+    MATCH_ANY, MATCH_DEFAULT, MATCH_EXACT, QuotaValue,
+};
+use wire::message::Float;
+use wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 use super::access::{self, Encoder, Refused, error_of, invalid};
 use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::client_quotas::{
-    AlterClientQuotasRequest, AlterClientQuotasResponse, Alteration, AlteredEntity, Component,
-    DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribedEntity, EntityPart,
-    MATCH_ANY, MATCH_DEFAULT, MATCH_EXACT, QuotaValue,
-};
-use crate::wire::message::Float;
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// Answers DescribeClientQuotas (Kafka's `ClientQuotasImage.describe`).
 pub async fn describe<E: NetEnv>(

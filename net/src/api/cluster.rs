@@ -5,23 +5,23 @@ use std::borrow::Cow;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{Reply, Request};
 use engine::ids::BrokerId;
+use wire::describe_cluster::{
+    BROKERS, Broker, CONTROLLERS, DescribeClusterRequest, DescribeClusterResponse,
+};
+use wire::describe_configs::{
+    RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
+    RESOURCE_TOPIC,
+};
+use wire::list_config_resources::{
+    ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
+};
+use wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
 use super::admin;
 use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::describe_cluster::{
-    BROKERS, Broker, CONTROLLERS, DescribeClusterRequest, DescribeClusterResponse,
-};
-use crate::wire::describe_configs::{
-    RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
-    RESOURCE_TOPIC,
-};
-use crate::wire::list_config_resources::{
-    ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
-};
-use crate::wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
 /// Answers DescribeCluster.
 pub fn describe_cluster<E: NetEnv>(

@@ -13,6 +13,16 @@ use coordinator::group::consumer::heartbeat::Heartbeat;
 use coordinator::group::request::{ConsumerHeartbeat, GroupFault, Reply, Request};
 use coordinator::image::Image;
 use engine::ids::PartitionIndex;
+use wire::consumer_group_describe::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup, Member,
+};
+use wire::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+};
+use wire::{
+    DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader, consumer_group_describe as describe,
+    consumer_group_heartbeat as heartbeat,
+};
 
 use super::context::RequestContext;
 use super::describe_groups::{ANSWER_BYTES_MAX, by_coordinator, named};
@@ -25,16 +35,6 @@ use crate::env::NetEnv;
 use crate::hosted::groups::{ask, ask_partition};
 use crate::hosted::patterns;
 use crate::limits::Limit;
-use crate::wire::consumer_group_describe::{
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup, Member,
-};
-use crate::wire::consumer_group_heartbeat::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
-};
-use crate::wire::{
-    DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader, consumer_group_describe as describe,
-    consumer_group_heartbeat as heartbeat,
-};
 
 /// Whether the cluster has switched the protocol on, and this broker's operator has not switched it
 /// off.
@@ -149,7 +149,7 @@ fn authorize(
 fn beat(context: &RequestContext<'_>, request: &ConsumerGroupHeartbeatRequest<'_>) -> Heartbeat {
     let rebalance_ms = request.rebalance_timeout_ms;
     let partitions = |topics: &_| -> Partitions {
-        let topics: &crate::wire::Array<'_, heartbeat::TopicPartitions<'_>> = topics;
+        let topics: &wire::Array<'_, heartbeat::TopicPartitions<'_>> = topics;
         let each = topics
             .iter()
             .map(|topic| (topic.topic_id, topic.partitions.iter().map(PartitionIndex).collect()));

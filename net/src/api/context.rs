@@ -6,19 +6,19 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use config::limits::LimitsConfig;
 use coordinator::image::Image;
 use engine::time::Instant;
 use security::{Principal, Protocol, Settings};
+use wire::apis::Api;
+use wire::{Encoded, Message, RequestHeader, encode_response_within};
 
 use crate::broker::admission::usage::Usage;
 use crate::broker::options::Options;
 use crate::broker::shard::Shard;
-use crate::config::limits::LimitsConfig;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
 use crate::limits::hits::Hits;
-use crate::wire::apis::Api;
-use crate::wire::{Encoded, Message, RequestHeader, encode_response_within};
 
 /// The kind of peer that a listener is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -195,7 +195,7 @@ impl<'c> RequestContext<'c> {
             image: Box::leak(Box::new(Arc::new(Image::empty()).into())),
             is_denied: Cell::new(false),
         };
-        let api = crate::wire::apis::lookup(3).expect("Metadata is served");
+        let api = wire::apis::lookup(3).expect("Metadata is served");
         let header = RequestHeader { api, version, correlation_id: 0, client_id: None };
         let (client, policy) = Box::leak(Box::new((client, policy)));
         RequestContext::new(&header, client, policy, Instant::ZERO)

@@ -8,6 +8,10 @@ use coordinator::cluster::Topic;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{Assignment, NewTopic, Refusal, Reply, Request};
 use engine::ids::{BrokerId, PartitionIndex};
+use wire::create_topics::{
+    CreateTopicsRequest, CreateTopicsResponse, RequestTopic, ResponseConfig, ResponseTopic,
+};
+use wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use super::{admin, describe_configs};
@@ -15,10 +19,6 @@ use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
-use crate::wire::create_topics::{
-    CreateTopicsRequest, CreateTopicsResponse, RequestTopic, ResponseConfig, ResponseTopic,
-};
-use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
 /// The longest wait for brokers that are still starting, and the pause between two looks at them.
 const BROKERS_WAIT_MAX: Duration = Duration::from_secs(5);

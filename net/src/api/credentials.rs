@@ -10,17 +10,17 @@ use coordinator::cluster::acl::Operation;
 use coordinator::controller::AccessEdit;
 use coordinator::image::Image;
 use security::{sasl, scram};
+use wire::scram_credentials::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlteredUser,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, DescribedUser,
+    Strength,
+};
+use wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 use super::access::{self, Encoder, Refused, error_of};
 use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::scram_credentials::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlteredUser,
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, DescribedUser,
-    Strength,
-};
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// The users and delegation tokens of an image, for logins.
 ///

@@ -13,19 +13,19 @@ use coordinator::controller::{AccessEdit, Edited, ITERATIONS_MIN};
 use engine::log::Aside;
 use security::zeroize::Zeroizing;
 use security::{Principal, Secret, scram, token};
+use wire::delegation_tokens::{
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
+    DescribeDelegationTokenResponse, DescribedToken, ExpireDelegationTokenRequest,
+    ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
+    TokenPrincipal,
+};
+use wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 use super::access;
 use super::context::RequestContext;
 use super::credentials::{for_storage, hash_of};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::delegation_tokens::{
-    CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
-    DescribeDelegationTokenResponse, DescribedToken, ExpireDelegationTokenRequest,
-    ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
-    TokenPrincipal,
-};
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// The time in a response with an error.
 const NO_TIME: i64 = -1;

@@ -8,6 +8,8 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
+use config::dynamic::Dynamic;
+use config::{Shown, Source, copies, dynamic, log, settings, topic as topic_config, trust};
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::names::check_topic_name;
 use coordinator::cluster::{Overrides, Topic};
@@ -15,22 +17,19 @@ use coordinator::group::consumer::times::{self, Own};
 use coordinator::group::{share, streams};
 use coordinator::image::Image;
 use engine::config::{Kind, SETTINGS, Setting, Valid};
-
-use super::context::RequestContext;
-use super::loggers;
-use crate::broker::errors;
-use crate::broker::options::Options;
-use crate::broker::shard::Shard;
-use crate::config::dynamic::{self, Dynamic};
-use crate::config::{Shown, Source, copies, log, settings, topic as topic_config, trust};
-use crate::env::NetEnv;
-use crate::wire::describe_configs::{
+use wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse, Entry, RESOURCE_BROKER,
     RESOURCE_BROKER_LOGGER, RESOURCE_GROUP, RESOURCE_TOPIC, RequestResource, ResponseResource,
     SOURCE_DEFAULT, SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT_BROKER, SOURCE_GROUP,
     SOURCE_STATIC_BROKER, SOURCE_TOPIC, Synonym,
 };
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
+use wire::{DecodeError, Encoded, ErrorCode, Reader};
+
+use super::context::RequestContext;
+use super::loggers;
+use crate::broker::options::Options;
+use crate::broker::shard::Shard;
+use crate::env::NetEnv;
 
 /// Approximate limit on the bytes of settings in one response. Resources beyond it are refused.
 /// Without documentation, 20,000 topics fit.

@@ -4,21 +4,22 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::cluster::names::OFFSETS_TOPIC;
 use coordinator::group::request::{Described, GroupFault, List, Listed, Reply, Request};
 use engine::ids::{PartitionIndex, TopicPartition};
+use wire::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
+use wire::describe_groups::{
+    DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
+};
+use wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use super::groups::ENTRIES_MAX;
 use crate::broker::errors::of_group;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::hosted::groups::{OFFSETS_TOPIC, ask_partition, locate};
-use crate::wire::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
-use crate::wire::describe_groups::{
-    DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
-};
-use crate::wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
+use crate::hosted::groups::{ask_partition, locate};
 
 /// Most states, or types, in a ListGroups filter: far more than exist. A client that sends more
 /// loses its connection, because each group is compared with each entry.

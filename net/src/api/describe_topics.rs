@@ -9,6 +9,11 @@ use coordinator::cluster::{Partition, Topic};
 use coordinator::image::Image;
 use engine::ids::TopicPartition;
 use engine::wait::Watch;
+use wire::describe_topic_partitions::{
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, ResponseCursor,
+    ResponsePartition, ResponseTopic,
+};
+use wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
 use super::admin;
 use super::context::RequestContext;
@@ -17,11 +22,6 @@ use crate::broker::admission::queues::{Work, unless_left};
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::describe_topic_partitions::{
-    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, ResponseCursor,
-    ResponsePartition, ResponseTopic,
-};
-use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Reader};
 
 /// Answers DescribeTopicPartitions (Kafka's `DescribeTopicPartitionsRequestHandler`). `None`: the client has `left` its queue.
 pub async fn describe_topic_partitions<E: NetEnv>(

@@ -1,6 +1,7 @@
 //! The handler of each API except Produce, Fetch, ShareFetch and the SASL exchange.
 
 use engine::wait::Watch;
+use wire::{DecodeError, DecodeErrorKind, Encoded, Reader};
 
 use super::context::RequestContext;
 use super::{
@@ -12,7 +13,6 @@ use super::{
 };
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, Reader};
 
 /// Handles a request. Bytes behind the body are ignored, as in Kafka. `left` rises when the client hangs up.
 /// `None`: it did so while the request waited in a queue.

@@ -7,6 +7,11 @@ use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{ElectionKind, Refusal, Reply, Request, Why};
 use coordinator::image::Image;
 use engine::ids::{BrokerId, PartitionIndex};
+use wire::elect_leaders::{
+    ElectLeadersRequest, ElectLeadersResponse, PREFERRED, PartitionResult, ReplicaElectionResult,
+    TopicPartitions, UNCLEAN,
+};
+use wire::{Array, DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::admin;
 use super::context::RequestContext;
@@ -15,11 +20,6 @@ use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
-use crate::wire::elect_leaders::{
-    ElectLeadersRequest, ElectLeadersResponse, PREFERRED, PartitionResult, ReplicaElectionResult,
-    TopicPartitions, UNCLEAN,
-};
-use crate::wire::{Array, DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// The pause before an election is tried again. Reports come with each heartbeat.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);

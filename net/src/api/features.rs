@@ -5,17 +5,17 @@ use std::borrow::Cow;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::features::STREAMS_VERSION;
 use coordinator::controller::{FeatureUpdate, Refusal, Reply, Request, UpgradeKind};
+use wire::update_features::{
+    FeatureResult, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE, UPGRADE, UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
+};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader, update_features};
 
 use super::admin;
 use super::context::RequestContext;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::update_features::{
-    self, FeatureResult, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE, UPGRADE, UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
-};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// Answers UpdateFeatures (Kafka's `QuorumController.updateFeatures`). Either all changes apply or
 /// none does. The error names the first change that fails.

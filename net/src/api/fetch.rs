@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::admin::CONSOLE_CLIENT_ID;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::names::TOPIC_NAME_BYTES_MAX;
 use engine::ids::{LeaderEpoch, TopicId};
@@ -16,6 +17,8 @@ use engine::time::Instant;
 use engine::wait::Watch;
 use futures_lite::future;
 use smallvec::SmallVec;
+use wire::fetch::{FetchRequest, FetchResponse};
+use wire::{ErrorCode, Message, Outgoing, RequestHeader, encode_response};
 
 use super::context::{Client, Policy, RequestContext};
 use crate::broker::admission::fetch_session::{Key, Plan, SessionError, TopicKey, Want};
@@ -25,13 +28,10 @@ use crate::broker::partitions::read::{Found, Reader, SlotRead};
 use crate::broker::shard::Shard;
 use crate::broker::shard::ready_set::Urgency;
 use crate::broker::{deadline, errors};
-use crate::config::admin::CONSOLE_CLIENT_ID;
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};
 use crate::metrics::Stage;
 use crate::transport::budget::{Account, SMALL_BYTES};
-use crate::wire::fetch::{FetchRequest, FetchResponse};
-use crate::wire::{ErrorCode, Message, Outgoing, RequestHeader, encode_response};
 
 mod response;
 mod round;

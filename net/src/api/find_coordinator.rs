@@ -7,16 +7,16 @@ use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::group::Groups;
 use coordinator::image::Image;
 use coordinator::transaction::Transactions;
+use wire::find_coordinator::{
+    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, GROUP, SHARE, TRANSACTION,
+};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::admin;
 use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;
-use crate::wire::find_coordinator::{
-    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, GROUP, SHARE, TRANSACTION,
-};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// Most keys that one request may ask for.
 const KEYS_MAX: usize = 100_000;

@@ -4,11 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::cluster::names::TRANSACTIONS_TOPIC;
 use coordinator::transaction::Transactions;
 use coordinator::transaction::request::{List, Reply, Request};
 use engine::ids::{Offset, TopicPartition};
 use engine::time::Instant;
 use futures_lite::future;
+use wire::health::{
+    ClearFindingsRequest, ClearFindingsResponse, DescribeHealthResponse, FINDINGS_MAX, LostRecords,
+    TransactionInPartition, UnusedCopy,
+};
+use wire::{Array, DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use crate::broker::concurrency::together;
@@ -18,13 +24,7 @@ use crate::broker::shard::{Shard, survey};
 use crate::broker::storage::losses::Loss;
 use crate::env::NetEnv;
 use crate::hosted::ask_partition;
-use crate::hosted::transactions::TRANSACTIONS_TOPIC;
 use crate::limits::Tenant;
-use crate::wire::health::{
-    ClearFindingsRequest, ClearFindingsResponse, DescribeHealthResponse, FINDINGS_MAX, LostRecords,
-    TransactionInPartition, UnusedCopy,
-};
-use crate::wire::{Array, DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// Most open transactions in a response. Those that have been idle longest come first.
 const TRANSACTIONS_MAX: usize = 1_000;

@@ -14,6 +14,19 @@ use coordinator::group::request::{
 };
 use coordinator::image::Image;
 use engine::ids::{LeaderEpoch, TopicId};
+use wire::offset_commit::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
+    OffsetCommitResponseTopic,
+};
+use wire::offset_delete::{
+    OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
+    OffsetDeleteResponseTopic,
+};
+use wire::offset_fetch::{
+    OffsetFetchRequest, OffsetFetchResponse, OffsetFetchResponseGroup,
+    OffsetFetchResponsePartition, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use super::describe_groups::ANSWER_BYTES_MAX;
@@ -23,19 +36,6 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::groups::{ask, ask_partition, locate};
 use crate::limits::Tenant;
-use crate::wire::offset_commit::{
-    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
-    OffsetCommitResponseTopic,
-};
-use crate::wire::offset_delete::{
-    OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
-    OffsetDeleteResponseTopic,
-};
-use crate::wire::offset_fetch::{
-    OffsetFetchRequest, OffsetFetchResponse, OffsetFetchResponseGroup,
-    OffsetFetchResponsePartition, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
-};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// A topic as a request names it: by name, or, from some version on, by id.
 pub(super) struct Named<'a> {

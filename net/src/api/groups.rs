@@ -11,6 +11,12 @@ use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{
     GroupFault, Heartbeat, Join, Joined, Leave, Leaver, Protocol, Reply, Request, Sync,
 };
+use wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use wire::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
+use wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
+use wire::message::Message;
+use wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use crate::broker::admission::queues::Work;
@@ -19,12 +25,6 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;
 use crate::limits::Limit;
-use crate::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use crate::wire::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
-use crate::wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
-use crate::wire::message::Message;
-use crate::wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// Most protocols or members in one request. A client that sends more loses its
 /// connection.

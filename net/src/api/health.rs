@@ -3,20 +3,20 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use config::topic::lacks_compaction;
 use coordinator::cluster::acl::{Operation, Resource};
 use engine::ids::{Offset, PartitionIndex, TopicPartition};
 use engine::log::repair::{ReplicaCopy, Unserved};
+use wire::health::{
+    BucketFault, DamagedReplica, DescribeHealthRequest, DescribeHealthResponse, FINDINGS_MAX,
+    ReadReplicaRequest, ReadReplicaResponse, StartScrubRequest, StartScrubResponse, TierOfTopic,
+};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use super::{findings, releases};
 use crate::broker::shard::{Shard, scrubber};
-use crate::config::topic::lacks_compaction;
 use crate::env::NetEnv;
-use crate::wire::health::{
-    BucketFault, DamagedReplica, DescribeHealthRequest, DescribeHealthResponse, FINDINGS_MAX,
-    ReadReplicaRequest, ReadReplicaResponse, StartScrubRequest, StartScrubResponse, TierOfTopic,
-};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// How long DescribeHealth waits for the disks, the other shards and the coordinators.
 const EXAMINE_MAX: Duration = Duration::from_secs(1);

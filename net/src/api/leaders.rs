@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use coordinator::image::Image;
 use engine::ids::{BrokerId, TopicPartition};
+use wire::ErrorCode;
+use wire::produce::{LeaderIdAndEpoch, NodeEndpoint};
 
 use super::admin;
-use crate::wire::ErrorCode;
-use crate::wire::produce::{LeaderIdAndEpoch, NodeEndpoint};
 
 /// The leaders that a response names, with their endpoints.
 pub struct Leaders<'i> {

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::links::{link_of, settings_of};
 use coordinator::cluster::Topic;
-use coordinator::cluster::access::Hidden;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::links::{Link, Mirror, MirrorState, Note};
 use coordinator::controller::{
@@ -14,6 +14,12 @@ use coordinator::controller::{
 use coordinator::image::Image;
 use engine::ids::TopicPartition;
 use security::allowlist::Unlisted;
+use wire::links::{
+    AlterLinkRequest, AlterLinkResponse, Blocked, DescribeLinksResponse,
+    DescribeRecentLinksRequest, DescribedGroup, DescribedLink, DescribedMirror, DescribedPartition,
+    TopicResult,
+};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader, links};
 
 use super::admin;
 use super::context::RequestContext;
@@ -24,12 +30,6 @@ use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
 use crate::metrics::links::{Links, Progress, Report};
 use crate::mirror;
-use crate::wire::links::{
-    self as wire, AlterLinkRequest, AlterLinkResponse, Blocked, DescribeLinksResponse,
-    DescribeRecentLinksRequest, DescribedGroup, DescribedLink, DescribedMirror, DescribedPartition,
-    Settings, TopicResult,
-};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// Longest text of a reason, in bytes. Its parts come from another cluster.
 const REASON_BYTES_MAX: usize = 2 << 10;
@@ -68,7 +68,7 @@ fn described<'i>(
     let report = shared.reports().get(name).cloned();
     let is_syncing = report.is_some();
     let Report { mut problems, blocked, promoting, groups } = report.unwrap_or_default();
-    problems.extend((is_syncing && is_outdated).then(|| wire::OUTDATED.into()));
+    problems.extend((is_syncing && is_outdated).then(|| links::OUTDATED.into()));
     let mirror = |topic: &'i Topic, mirror: &'i Mirror| {
         let progress = shared.progress();
         let led = topic.partitions().filter(|_| include_partitions).filter_map(|(partition, _)| {
@@ -123,53 +123,16 @@ fn partition_of(partition: i32, progress: &Progress) -> DescribedPartition<'stat
     }
 }
 
-/// A link's settings on the wire, without its client properties.
-pub fn settings_of(link: &Link) -> Settings<'_> {
-    Settings {
-        source: Cow::Borrowed(&link.source),
-        bootstrap: Cow::Borrowed(&link.bootstrap),
-        topics: Cow::Borrowed(&link.topics),
-        excluded_topics: Cow::Borrowed(&link.excluded_topics),
-        groups: Cow::Borrowed(&link.groups),
-        acls: link.acls,
-        keeps_deleted: link.keeps_deleted,
-        accepts_gaps: link.accepts_gaps,
-        throttle: link.throttle,
-        sync_ms: link.sync_ms,
-        replication_factor: link.replication_factor,
-        paused: link.paused,
-    }
-}
-
-/// The link with these settings and client properties.
-pub fn link_of(settings: &Settings<'_>, client: &[u8]) -> Link {
-    Link {
-        source: settings.source.to_string(),
-        bootstrap: settings.bootstrap.to_string(),
-        client: Hidden(client.to_vec()),
-        topics: settings.topics.to_string(),
-        excluded_topics: settings.excluded_topics.to_string(),
-        groups: settings.groups.to_string(),
-        acls: settings.acls,
-        keeps_deleted: settings.keeps_deleted,
-        accepts_gaps: settings.accepts_gaps,
-        throttle: settings.throttle,
-        sync_ms: settings.sync_ms,
-        replication_factor: settings.replication_factor,
-        paused: settings.paused,
-    }
-}
-
 /// `None`: the action or a state is unknown.
 fn change_of(request: &AlterLinkRequest<'_>) -> Option<LinkChange> {
     let link = || Arc::new(link_of(&request.settings, request.client));
-    let topic = |it: wire::SourceTopic<'_>| SourceTopic {
+    let topic = |it: links::SourceTopic<'_>| SourceTopic {
         name: it.name.into(),
         id: it.id,
         partitions: it.partitions,
         overrides: it.configs.iter().map(|it| (it.name.into(), it.value.into())).collect(),
     };
-    let transition = |it: wire::Transition<'_>| {
+    let transition = |it: links::Transition<'_>| {
         Some(Transition {
             topic: it.topic.into(),
             to: MirrorState::of_code(it.state)?,
@@ -179,14 +142,14 @@ fn change_of(request: &AlterLinkRequest<'_>) -> Option<LinkChange> {
         })
     };
     Some(match request.action {
-        wire::CREATE => LinkChange::Create(link()),
-        wire::UPDATE => LinkChange::Update(link()),
-        wire::DELETE => LinkChange::Delete,
-        wire::MIRROR => LinkChange::Mirror(request.topics.iter().map(topic).collect()),
-        wire::MOVE => {
+        links::CREATE => LinkChange::Create(link()),
+        links::UPDATE => LinkChange::Update(link()),
+        links::DELETE => LinkChange::Delete,
+        links::MIRROR => LinkChange::Mirror(request.topics.iter().map(topic).collect()),
+        links::MOVE => {
             LinkChange::Move(request.transitions.iter().map(transition).collect::<Option<_>>()?)
         }
-        wire::SYNCED => LinkChange::Synced(
+        links::SYNCED => LinkChange::Synced(
             request.synced.iter().map(|it| (it.topic.into(), it.at_ms)).collect(),
         ),
         _ => return None,

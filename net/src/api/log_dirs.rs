@@ -8,6 +8,15 @@ use std::path::Path;
 use coordinator::cluster::Topic;
 use coordinator::cluster::acl::{Operation, Resource};
 use engine::ids::{PartitionIndex, TopicPartition};
+use wire::alter_replica_log_dirs::{
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, RequestDir,
+    ResponsePartition as MovedPartition, ResponseTopic as MovedTopic,
+};
+use wire::describe_log_dirs::{
+    DescribeLogDirsRequest, DescribeLogDirsResponse, LogDir, ReachedLimit, ResponsePartition,
+    ResponseTopic,
+};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use super::groups::ENTRIES_MAX;
@@ -15,15 +24,6 @@ use crate::broker::errors;
 use crate::broker::partitions::query::{Query, QueryResult};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::alter_replica_log_dirs::{
-    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, RequestDir,
-    ResponsePartition as MovedPartition, ResponseTopic as MovedTopic,
-};
-use crate::wire::describe_log_dirs::{
-    DescribeLogDirsRequest, DescribeLogDirsResponse, LogDir, ReachedLimit, ResponsePartition,
-    ResponseTopic,
-};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// Answers DescribeLogDirs. Partitions that are not there, or whose log is offline, are left out,
 /// as Kafka does.

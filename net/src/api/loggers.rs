@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use config::loggers;
+use config::loggers::ROOT;
 use coordinator::controller::{Change, Edit};
 use engine::ids::BrokerId;
-
-use crate::config::loggers::{self, ROOT};
-use crate::wire::ErrorCode;
-use crate::wire::describe_configs::{Entry, SOURCE_DYNAMIC_BROKER_LOGGER, TYPE_STRING};
+use wire::ErrorCode;
+use wire::describe_configs::{Entry, SOURCE_DYNAMIC_BROKER_LOGGER, TYPE_STRING};
 
 type Refused = (ErrorCode, String);
 

@@ -15,6 +15,8 @@ use coordinator::controller::{NewTopic, Reply, Request};
 use coordinator::image::Image;
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 use engine::wait::Watch;
+use wire::metadata::{Broker, MetadataRequest, MetadataResponse, ResponsePartition, ResponseTopic};
+use wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 use super::admin;
 use super::context::RequestContext;
@@ -23,10 +25,6 @@ use crate::broker::shard::Shard;
 use crate::broker::shard::decide::ask_controller;
 use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
-use crate::wire::metadata::{
-    Broker, MetadataRequest, MetadataResponse, ResponsePartition, ResponseTopic,
-};
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// How long the handler waits for topics to be created before it reports them as missing.
 const CREATION_WAIT_MS: i32 = 5_000;

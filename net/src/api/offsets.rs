@@ -14,6 +14,13 @@ use coordinator::image::Image;
 use engine::ids::{LeaderEpoch, Offset, TopicId};
 use engine::time::Timestamp;
 use engine::wait::Watch;
+use wire::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
+use wire::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+use wire::offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use wire::{
+    Array, DecodeError, Encoded, ErrorCode, Field, Reader, delete_records, list_offsets,
+    offset_for_leader_epoch as epochs,
+};
 
 use super::admin;
 use super::context::RequestContext;
@@ -23,12 +30,6 @@ use crate::broker::shard::Shard;
 use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
 use crate::limits::Tenant;
-use crate::wire::delete_records::{self, DeleteRecordsRequest, DeleteRecordsResponse};
-use crate::wire::list_offsets::{self, ListOffsetsRequest, ListOffsetsResponse};
-use crate::wire::offset_for_leader_epoch::{
-    self as epochs, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-};
-use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Field, Reader};
 
 /// Converts a client's leader epoch; -1 means none.
 fn epoch_of(number: i32) -> Option<LeaderEpoch> {

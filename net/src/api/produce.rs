@@ -28,6 +28,10 @@ use engine::time::Instant;
 use replication::mutant::Mutant;
 use replication::{Acks, Ticket};
 use smallvec::SmallVec;
+use wire::produce::{
+    ProduceRequest, ProduceResponse, RecordError, RequestTopic, ResponsePartition, ResponseTopic,
+};
+use wire::{Encoded, ErrorCode, encode_response};
 
 use super::admin;
 use super::context::RequestContext;
@@ -47,10 +51,6 @@ use crate::env::NetEnv;
 use crate::hosted::verification;
 use crate::transport::budget::Account;
 use crate::transport::frame::Frame;
-use crate::wire::produce::{
-    ProduceRequest, ProduceResponse, RecordError, RequestTopic, ResponsePartition, ResponseTopic,
-};
-use crate::wire::{Encoded, ErrorCode, encode_response};
 
 /// A Produce in progress.
 pub struct Produce<E: NetEnv> {

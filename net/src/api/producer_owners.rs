@@ -23,6 +23,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::transaction::request::Producer;
 use engine::ids::ProducerId;
+use wire::ErrorCode;
 
 use super::context::RequestContext;
 use super::group_offsets::Known;
@@ -30,7 +31,6 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::transactions::{Confirm, confirm};
 use crate::limits::Tenant;
-use crate::wire::ErrorCode;
 
 const TAGGED: i64 = 1 << 62;
 const NUMBER: i64 = (1 << 42) - 1;

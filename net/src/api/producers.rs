@@ -23,6 +23,11 @@ use engine::env::Queue;
 use engine::ids::{ProducerEpoch, ProducerId};
 use engine::producers::ActiveProducer;
 use engine::wait::Watch;
+use wire::describe_producers::{
+    DescribeProducersRequest, DescribeProducersResponse, ResponsePartition, ResponseTopic,
+};
+use wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader, describe_producers};
 
 use super::context::RequestContext;
 use super::groups::ENTRIES_MAX;
@@ -33,11 +38,6 @@ use crate::broker::partitions::query::{Query, QueryResult};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;
-use crate::wire::describe_producers::{
-    self, DescribeProducersRequest, DescribeProducersResponse, ResponsePartition, ResponseTopic,
-};
-use crate::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// How many times one request waits for a new block of ids before the client must retry. Other
 /// requests may use up a block first.

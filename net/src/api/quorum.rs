@@ -13,17 +13,17 @@ use coordinator::quorum::{Progress, Status};
 use engine::ids::{BrokerId, Offset};
 use engine::time::Timestamp;
 use engine::wait::Turns;
+use wire::describe_quorum::{
+    DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, ReplicaState, ResponsePartition,
+    ResponseTopic,
+};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use crate::broker::deadline::in_time;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::transport::link::Link;
-use crate::wire::describe_quorum::{
-    DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, ReplicaState, ResponsePartition,
-    ResponseTopic,
-};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// Kafka's name for the metadata log. Its only partition is 0.
 const METADATA_TOPIC: &str = "__cluster_metadata";

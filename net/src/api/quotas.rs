@@ -9,20 +9,20 @@ use std::time::Duration;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::quota::Kind;
 use engine::time::Instant;
+use wire::api_versions::ApiVersionsRequest;
+use wire::client_quotas::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
+use wire::create_partitions::CreatePartitionsRequest;
+use wire::create_topics::CreateTopicsRequest;
+use wire::delete_topics::DeleteTopicsRequest;
+use wire::describe_cluster::DescribeClusterRequest;
+use wire::fetch::FetchRequest;
+use wire::metadata::MetadataRequest;
+use wire::produce::ProduceRequest;
+use wire::share_fetch::ShareFetchRequest;
+use wire::{ErrorCode, Message};
 
 use super::context::{RequestContext, Role};
 use crate::broker::admission::usage::{Ledger, Meter};
-use crate::wire::api_versions::ApiVersionsRequest;
-use crate::wire::client_quotas::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
-use crate::wire::create_partitions::CreatePartitionsRequest;
-use crate::wire::create_topics::CreateTopicsRequest;
-use crate::wire::delete_topics::DeleteTopicsRequest;
-use crate::wire::describe_cluster::DescribeClusterRequest;
-use crate::wire::fetch::FetchRequest;
-use crate::wire::metadata::MetadataRequest;
-use crate::wire::produce::ProduceRequest;
-use crate::wire::share_fetch::ShareFetchRequest;
-use crate::wire::{ErrorCode, Message};
 
 /// How far a client may be ahead of its rate.
 pub const BURST: Duration = Duration::from_secs(1);

@@ -8,6 +8,15 @@ use coordinator::cluster::Topic;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{Reassignment, Reply, Request};
 use engine::ids::{BrokerId, PartitionIndex};
+use wire::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use wire::list_partition_reassignments::{
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+    OngoingPartitionReassignment, OngoingTopicReassignment,
+};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::admin;
 use super::context::RequestContext;
@@ -15,15 +24,6 @@ use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
-use crate::wire::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
-    ReassignablePartitionResponse, ReassignableTopicResponse,
-};
-use crate::wire::list_partition_reassignments::{
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
-    OngoingPartitionReassignment, OngoingTopicReassignment,
-};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// Answers AlterPartitionReassignments. Success means only that a move has begun: the replicas must
 /// catch up first.
@@ -184,7 +184,7 @@ mod tests {
             overrides: BTreeMap::new(),
         };
         let all = moving(&topic, |_| true).expect("two move");
-        let list = |of: &crate::wire::Array<'_, i32>| of.iter().collect::<Vec<_>>();
+        let list = |of: &wire::Array<'_, i32>| of.iter().collect::<Vec<_>>();
         let told = all.partitions.iter().map(|one| {
             let (adding, removing) = (list(&one.adding_replicas), list(&one.removing_replicas));
             (one.partition_index, list(&one.replicas), adding, removing)

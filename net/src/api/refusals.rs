@@ -16,10 +16,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use engine::ids::TopicPartition;
+use wire::ErrorCode;
 
 use crate::broker::errors;
 use crate::broker::partitions::append::{Failure, Outcome};
-use crate::wire::ErrorCode;
 
 /// Most batches behind a refused one that share its error. A client that sends more has given up on
 /// the first.

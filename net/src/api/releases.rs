@@ -7,16 +7,16 @@ use std::time::Duration;
 use engine::time::Instant;
 use engine::wait::Turns;
 use security::Security;
+use wire::health::{
+    CertificateOfListener, DescribeHealthRequest, DescribeHealthResponse, HealthOfDir,
+    ReleaseOfNode,
+};
 
 use crate::broker::concurrency::together;
 use crate::broker::shard::Shard;
 use crate::broker::storage::log_dirs::LogDir;
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError};
-use crate::wire::health::{
-    CertificateOfListener, DescribeHealthRequest, DescribeHealthResponse, HealthOfDir,
-    ReleaseOfNode,
-};
 
 /// How long a controller may take to accept a connection, and to answer.
 const ANSWER_MAX: Duration = Duration::from_millis(400);

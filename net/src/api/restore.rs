@@ -12,19 +12,18 @@ use tiering::cleanup::{Cleanup, Leftover};
 use tiering::divergence::is_ahead;
 use tiering::remote::Access;
 use tiering::{Wait, claims, offsets, restore};
+use wire::restore::{
+    CleanBucketRequest, CleanBucketResponse, LeftoverTopic, ListStoredTopicsRequest,
+    ListStoredTopicsResponse, RestoreTopicRequest, RestoreTopicResponse, RestoredPartition,
+    SavedOffset, StoredTopic,
+};
+use wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::broker::shard::decide::ask_controller;
-use crate::config;
 use crate::env::NetEnv;
-use crate::wire::restore::{
-    CleanBucketRequest, CleanBucketResponse, LeftoverTopic, ListStoredTopicsRequest,
-    ListStoredTopicsResponse, RestoreTopicRequest, RestoreTopicResponse, RestoredPartition,
-    SavedOffset, StoredTopic,
-};
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// How long a restore waits for the controller, in ms.
 const DECISION_MS: i32 = 30_000;

@@ -13,6 +13,12 @@ use coordinator::group::share::window::{Acknowledgements, Acquired, Refusal};
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 use engine::time::Instant;
 use futures_lite::future;
+use wire::share_fetch::{
+    AcknowledgedPartition, AcknowledgedTopic, AcquiredRecords, CLOSE_EPOCH, FetchedPartition,
+    FetchedTopic, OPEN_EPOCH, RECORD_LIMIT, RequestPartition, RequestTopic,
+    ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
+};
+use wire::{Array, DecodeError, Encoded, ErrorCode, Outgoing, Reader, Records};
 
 use super::context::RequestContext;
 use super::leaders::Leaders;
@@ -25,12 +31,6 @@ use crate::limits::Limit;
 use crate::share::deliver::{self, Answers, Fetched, Lent, Wanted, Wish};
 use crate::share::{self, Failure};
 use crate::transport::budget::Account;
-use crate::wire::share_fetch::{
-    AcknowledgedPartition, AcknowledgedTopic, AcquiredRecords, CLOSE_EPOCH, FetchedPartition,
-    FetchedTopic, OPEN_EPOCH, RECORD_LIMIT, RequestPartition, RequestTopic,
-    ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
-};
-use crate::wire::{Array, DecodeError, Encoded, ErrorCode, Outgoing, Reader, Records};
 
 /// Longest member id, as in Kafka: a UUID with its dashes.
 const MEMBER_BYTES_MAX: usize = 36;

@@ -6,6 +6,12 @@ use std::borrow::Cow;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::group::share::members::{Described, Heartbeat, HeartbeatReply};
 use coordinator::group::share::{Action, Reply, assignor};
+use wire::consumer_group_heartbeat::Assignment;
+use wire::share_group_describe::{
+    DescribedGroup, Member, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+};
+use wire::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::consumer_groups::{told_assignment, told_topic};
 use super::context::RequestContext;
@@ -16,12 +22,6 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::limits::Limit;
 use crate::share::{self, Failure};
-use crate::wire::consumer_group_heartbeat::Assignment;
-use crate::wire::share_group_describe::{
-    DescribedGroup, Member, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
-};
-use crate::wire::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// Checks that share groups are switched on, and that the client may do this to the group.
 pub(super) fn admit<E: NetEnv>(

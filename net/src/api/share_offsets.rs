@@ -6,6 +6,14 @@ use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::group::share::state::{Offsets, Progress};
 use coordinator::group::share::{Action, Reply};
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
+use wire::share_group_offsets::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlteredPartition, AlteredTopic,
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedTopic,
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribedGroup,
+    DescribedPartition, DescribedTopic, WantedGroup,
+};
+use wire::share_peers::WindowStatus;
+use wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use super::share_fetch::error_of;
@@ -13,14 +21,6 @@ use super::share_groups::admit;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::share::{self, Failure, inspect};
-use crate::wire::share_group_offsets::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlteredPartition, AlteredTopic,
-    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedTopic,
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribedGroup,
-    DescribedPartition, DescribedTopic, WantedGroup,
-};
-use crate::wire::share_peers::WindowStatus;
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// A response takes no further group once it has this many partitions. Clients retry the missing groups.
 const PARTITIONS_MAX: usize = 200_000;

@@ -2,16 +2,16 @@
 
 use coordinator::cluster::acl::{Operation, Resource};
 use engine::ids::{PartitionIndex, TopicPartition};
+use wire::share_peers::{
+    DeadLettersRequest, DeadLettersResponse, ShareInspectRequest, ShareInspectResponse,
+    ShareStoreRequest, ShareStoreResponse,
+};
+use wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::share::{self, dead_letters};
-use crate::wire::share_peers::{
-    DeadLettersRequest, DeadLettersResponse, ShareInspectRequest, ShareInspectResponse,
-    ShareStoreRequest, ShareStoreResponse,
-};
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 fn authorize(context: RequestContext<'_>) -> Result<(), ErrorCode> {
     context.authorize(Operation::ClusterAction, Resource::Cluster)

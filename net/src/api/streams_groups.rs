@@ -12,6 +12,11 @@ use coordinator::group::streams::describe::Described;
 use coordinator::group::streams::heartbeat::{Heartbeat, HeartbeatReply};
 use coordinator::group::streams::topology::{InternalTopic, Status, Topology};
 use coordinator::group::streams::{self, Fault};
+use wire::streams_group_describe::{
+    NOT_STORED, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+};
+use wire::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::admin;
 use super::context::RequestContext;
@@ -24,11 +29,6 @@ use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
 use crate::hosted;
 use crate::share::Failure;
-use crate::wire::streams_group_describe::{
-    NOT_STORED, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
-};
-use crate::wire::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 mod messages;
 

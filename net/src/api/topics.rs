@@ -6,6 +6,9 @@ use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{Deletion, MorePartitions, Refusal, Reply, Request, TopicRef};
 use coordinator::image::Image;
 use engine::ids::{BrokerId, TopicId};
+use wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse};
+use wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+use wire::{DecodeError, Encoded, ErrorCode, Reader, create_partitions, delete_topics};
 
 use super::admin;
 use super::context::RequestContext;
@@ -13,9 +16,6 @@ use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
-use crate::wire::create_partitions::{self, CreatePartitionsRequest, CreatePartitionsResponse};
-use crate::wire::delete_topics::{self, DeleteTopicsRequest, DeleteTopicsResponse};
-use crate::wire::{DecodeError, Encoded, ErrorCode, Reader};
 
 /// Answers DeleteTopics. When the response reports a topic as deleted, no shard serves it any more.
 /// Its files are removed afterwards.

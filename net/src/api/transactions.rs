@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinator::cluster::acl::{Operation, Resource};
+use coordinator::cluster::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use coordinator::image::Image;
 use coordinator::transaction::Transactions;
 use coordinator::transaction::request::{
@@ -14,6 +15,24 @@ use coordinator::transaction::request::{
 };
 use coordinator::transaction::state::State;
 use engine::ids::{PartitionIndex, ProducerEpoch, ProducerId, TopicPartition};
+use wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use wire::add_partitions_to_txn::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+    AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,
+    AddPartitionsToTxnTransaction,
+};
+use wire::describe_transactions::{
+    DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState, TransactionTopic,
+};
+use wire::end_txn::{EndTxnRequest, EndTxnResponse};
+use wire::list_transactions::{
+    ListTransactionsRequest, ListTransactionsResponse, ListedTransaction,
+};
+use wire::write_txn_markers::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use wire::{Array, DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::context::{RequestContext, Role};
 use super::describe_groups::{ANSWER_BYTES_MAX, FILTERS_MAX, LIST_BYTES_MAX};
@@ -23,28 +42,9 @@ use crate::broker::admission::queues::Work;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::hosted::groups::OFFSETS_TOPIC;
-use crate::hosted::transactions::{TRANSACTIONS_TOPIC, is_same_topic};
+use crate::hosted::transactions::is_same_topic;
 use crate::hosted::{self, ask, ask_partition, markers, patterns};
 use crate::limits::Tenant;
-use crate::wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use crate::wire::add_partitions_to_txn::{
-    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
-    AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,
-    AddPartitionsToTxnTransaction,
-};
-use crate::wire::describe_transactions::{
-    DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState, TransactionTopic,
-};
-use crate::wire::end_txn::{EndTxnRequest, EndTxnResponse};
-use crate::wire::list_transactions::{
-    ListTransactionsRequest, ListTransactionsResponse, ListedTransaction,
-};
-use crate::wire::write_txn_markers::{
-    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
-    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
-};
-use crate::wire::{Array, DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// First version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn that knows PRODUCER_FENCED.
 const FENCED_VERSION_MIN: i16 = 2;

@@ -5,6 +5,11 @@ use std::borrow::Cow;
 use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{CommitOffsets, OffsetOf, Reply};
 use engine::ids::LeaderEpoch;
+use wire::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
+    TxnOffsetCommitResponseTopic,
+};
+use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 use super::context::RequestContext;
 use super::group_offsets::{Named, check_partition, codes};
@@ -15,11 +20,6 @@ use crate::broker::errors::of_group;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::groups::{InTransaction, commit_in_transaction, unconfirmed};
-use crate::wire::txn_offset_commit::{
-    TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
-    TxnOffsetCommitResponseTopic,
-};
-use crate::wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
 /// First version whose clients know that a coordinator may be loading (KAFKA-7296).
 const LOADING_VERSION_MIN: i16 = 2;

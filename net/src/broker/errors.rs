@@ -16,13 +16,13 @@ use engine::log::{AppendError, ReadError};
 use engine::producers::ProducerError;
 use replication::leader::EpochMismatch;
 use replication::partition::{Lost, Refused};
+use wire::ErrorCode;
 
 use crate::broker::admission::fetch_session::SessionError;
 use crate::broker::deadline::NoReply;
 use crate::broker::partitions::append::Failure;
 use crate::broker::partitions::query::NotDeleted;
 use crate::broker::partitions::{Unavailable, read};
-use crate::wire::ErrorCode;
 
 /// The code for an unavailable partition.
 pub fn of_unavailable(error: &Unavailable) -> ErrorCode {

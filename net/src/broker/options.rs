@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
+use config::placement::Mode;
+use config::{BrokerConfig, Resolved, Shown, Source};
 use coordinator::cluster::features::{
     DEFAULT_MIN_INSYNC, DEFAULT_PARTITIONS, DEFAULT_REPLICAS, FeatureRange, OFFSETS_REPLICAS,
 };
@@ -29,8 +31,6 @@ use crate::broker::admission::replica_rates::Throttle;
 use crate::broker::admission::share_session::SessionTable;
 use crate::broker::admission::usage::Usage;
 use crate::broker::storage::log_dirs::{LogDir, LogDirs};
-use crate::config::placement::Mode;
-use crate::config::{BrokerConfig, Resolved, Shown, Source};
 use crate::limits::sizing::Sizing;
 use crate::metrics::Metrics;
 
@@ -272,4 +272,16 @@ const REQUESTS_IN_FLIGHT_MAX: usize = 64;
 fn descriptors() -> usize {
     let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
     usize::try_from(limit).unwrap_or(usize::MAX)
+}
+
+#[test]
+fn one_round_of_compaction_has_room_for_two_million_keys() {
+    for shards in [1, 64] {
+        let options =
+            Options::new(config::resolve(Default::default()).unwrap(), ClusterId::new("c"), shards);
+        assert!(
+            options.limits.dedupe_bytes >= engine::compaction::map::KeyMap::bytes_for(2_000_000),
+            "{shards} shards"
+        );
+    }
 }

@@ -18,6 +18,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::copies;
 use coordinator::cluster::Topic;
 use engine::config::LogConfig;
 use engine::env::{Queue, Trouble};
@@ -41,7 +42,6 @@ use crate::broker::partitions::lost::{Defect, Opened};
 use crate::broker::peers::Peers;
 use crate::broker::storage::files::{discard, discarded, keep_as, set_aside};
 use crate::broker::storage::log_dirs::{Twice, range_of};
-use crate::config::copies;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
 use crate::metrics::survey::Traffic;
@@ -73,9 +73,6 @@ mod tiers;
 pub(crate) mod transfer;
 mod unopened;
 pub(crate) mod work;
-
-use crate::broker::shard::{strays, survey};
-use crate::broker::storage::log_dirs;
 
 use pending_moves::Moves;
 use recount::Recount;

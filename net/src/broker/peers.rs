@@ -9,12 +9,12 @@ use std::time::Duration;
 use engine::ids::BrokerId;
 use engine::time::Instant;
 use engine::wait::Turns;
+use wire::Request;
 
 use crate::broker::context::ShardContext;
 use crate::broker::deadline::in_time;
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError, ResponseFrame};
-use crate::wire::Request;
 
 /// Idle connections to one broker that are kept however long they are not used.
 const KEPT_MAX: usize = 4;

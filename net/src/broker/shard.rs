@@ -26,7 +26,7 @@ use futures_lite::future::BoxedLocal;
 use replication::Partition;
 
 use crate::broker::admission::fetch_session::Sessions;
-use crate::broker::context::{Control, QuorumStatus, ShardContext};
+use crate::broker::context::ShardContext;
 use crate::broker::partitions::Partitions;
 use crate::broker::shard::mesh::{Answering, Ends, Mesh};
 use crate::env::NetEnv;
@@ -52,10 +52,6 @@ pub(crate) mod steady;
 pub mod strays;
 pub mod survey;
 mod width;
-
-use crate::broker::options::{Options, QuorumOptions};
-use crate::broker::placement::owner;
-use crate::broker::{deadline, peers};
 
 /// A shard. Cloning shares it; it never leaves its thread.
 pub struct Shard<E: NetEnv>(pub(crate) Rc<Inner<E>>);

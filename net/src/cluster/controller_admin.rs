@@ -2,10 +2,22 @@
 
 use std::borrow::Cow;
 
+use config::dynamic::Dynamic;
 use coordinator::cluster::acl::Resource;
 use coordinator::controller::{Reply, Request};
 use coordinator::metadata::Metadata;
 use coordinator::runtime::RequestError;
+use wire::api_versions::{ApiVersion, ApiVersionsResponse};
+use wire::apis::{API_VERSIONS, lookup};
+use wire::describe_cluster::{
+    Broker, CONTROLLERS, DescribeClusterRequest, DescribeClusterResponse,
+};
+use wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
+use wire::describe_quorum::DescribeQuorumRequest;
+use wire::health::DescribeHealthRequest;
+use wire::unregister_broker::UnregisterBrokerRequest;
+use wire::update_features::UpdateFeaturesRequest;
+use wire::{DecodeError, Encoded, ErrorCode, Message, Reader};
 
 use crate::api::admin::Undecided;
 use crate::api::context::RequestContext;
@@ -13,19 +25,7 @@ use crate::api::describe_configs::{Describer, Sources};
 use crate::api::{api_versions, cluster, features, quorum, releases};
 use crate::broker::options::Options;
 use crate::cluster::upgrade;
-use crate::config::dynamic::Dynamic;
 use crate::env::NetEnv;
-use crate::wire::api_versions::{ApiVersion, ApiVersionsResponse};
-use crate::wire::apis::{API_VERSIONS, lookup};
-use crate::wire::describe_cluster::{
-    Broker, CONTROLLERS, DescribeClusterRequest, DescribeClusterResponse,
-};
-use crate::wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
-use crate::wire::describe_quorum::DescribeQuorumRequest;
-use crate::wire::health::DescribeHealthRequest;
-use crate::wire::unregister_broker::UnregisterBrokerRequest;
-use crate::wire::update_features::UpdateFeaturesRequest;
-use crate::wire::{DecodeError, Encoded, ErrorCode, Message, Reader};
 
 /// The keys of these APIs.
 pub(super) const SERVED: [i16; 7] = [

@@ -16,15 +16,15 @@ use engine::time::Instant;
 use engine::wait::Watch;
 use futures_lite::future;
 use security::Connector;
+use wire::ErrorCode;
+use wire::control::{ControlRequest, ControlResponse};
+use wire::describe_quorum::{
+    DescribeQuorumRequest, DescribeQuorumResponse, RequestPartition, RequestTopic,
+};
+use wire::metadata_fetch::{MetadataFetchRequest, MetadataFetchResponse};
 
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError};
-use crate::wire::ErrorCode;
-use crate::wire::control::{ControlRequest, ControlResponse};
-use crate::wire::describe_quorum::{
-    DescribeQuorumRequest, DescribeQuorumResponse, RequestPartition, RequestTopic,
-};
-use crate::wire::metadata_fetch::{MetadataFetchRequest, MetadataFetchResponse};
 
 /// How long a controller may take to accept a connection …
 const CONNECT_MAX: Duration = Duration::from_secs(1);

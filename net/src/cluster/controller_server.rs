@@ -26,6 +26,14 @@ use engine::time::Instant;
 use engine::wait::{Gate, Watch};
 use futures_lite::future;
 use security::Connector;
+use wire::apis::API_VERSIONS;
+use wire::control::{ControlRequest, ControlResponse};
+use wire::health::DescribeHealthRequest;
+use wire::lifeline::{LifelineRequest, LifelineResponse};
+use wire::metadata_fetch::{MetadataFetchRequest, MetadataFetchResponse};
+use wire::quorum::{QuorumRequest, QuorumResponse};
+use wire::quorum_change::{QuorumChangeRequest, QuorumChangeResponse};
+use wire::{Encoded, ErrorCode, Message, Reader, RequestHeader};
 
 use crate::api::context::{Client, Policy, RequestContext, Role};
 use crate::api::credentials::Stored;
@@ -45,14 +53,6 @@ use crate::transport::channel::Channel;
 use crate::transport::frame::Frame;
 use crate::transport::inbox::Inbox;
 use crate::transport::link::{Link, LinkError};
-use crate::wire::apis::API_VERSIONS;
-use crate::wire::control::{ControlRequest, ControlResponse};
-use crate::wire::health::DescribeHealthRequest;
-use crate::wire::lifeline::{LifelineRequest, LifelineResponse};
-use crate::wire::metadata_fetch::{MetadataFetchRequest, MetadataFetchResponse};
-use crate::wire::quorum::{QuorumRequest, QuorumResponse};
-use crate::wire::quorum_change::{QuorumChangeRequest, QuorumChangeResponse};
-use crate::wire::{Encoded, ErrorCode, Message, Reader, RequestHeader};
 
 /// Longest request of another node, in bytes: a piece of a snapshot with its envelope.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
@@ -314,7 +314,7 @@ impl<E: NetEnv> Server<E> {
         let header = header.map_err(|error| error.to_string())?;
         self.authorize(client, &header)?;
         let (version, number) = (header.version, header.correlation_id);
-        let malformed = |error: crate::wire::DecodeError| format!("{}: {error}", header.api.name);
+        let malformed = |error: wire::DecodeError| format!("{}: {error}", header.api.name);
         match header.api.key {
             QuorumRequest::KEY => {
                 let request = QuorumRequest::decode(&mut reader, version).map_err(malformed)?;

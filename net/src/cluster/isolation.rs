@@ -26,6 +26,7 @@ use engine::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicP
 use engine::mutants::is_active;
 use engine::time::Instant;
 use futures_lite::future;
+use wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
 
 use crate::broker::concurrency::together;
 use crate::broker::context::{Resignation, Resignations};
@@ -34,7 +35,6 @@ use crate::broker::shard::Shard;
 use crate::cluster::lifelines::Lifelines;
 use crate::env::NetEnv;
 use crate::transport::link::LinkError;
-use crate::wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
 
 /// The first version of Metadata that takes topic ids.
 const METADATA_VERSION: i16 = 12;

@@ -15,12 +15,12 @@ use engine::time::Instant;
 use engine::wait::Watch;
 use futures_lite::future;
 use security::Connector;
+use wire::lifeline::LifelineRequest;
 
 use crate::broker::context::Voters;
 use crate::broker::options::Options;
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError};
-use crate::wire::lifeline::LifelineRequest;
 
 /// How long a voter may take to accept a connection, with its TLS and its login.
 const CONNECT_MAX: Duration = Duration::from_secs(5);

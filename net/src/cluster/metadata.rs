@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::listeners;
 use coordinator::controller::{Reply, Report, Request};
 use coordinator::image::Image;
 use coordinator::metadata::{Metadata, MetadataError};
@@ -30,7 +31,6 @@ use crate::broker::shard::{Shard, background};
 use crate::cluster::controller_client::Controllers;
 use crate::cluster::isr_changes::IsrChanges;
 use crate::cluster::{controller_server, lifelines, upgrade};
-use crate::config::listeners;
 use crate::env::NetEnv;
 
 /// Pause after a failed metadata fetch from a controller.

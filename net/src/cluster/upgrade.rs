@@ -8,10 +8,10 @@ use coordinator::controller::{FeatureUpdate, Refusal, Reply, Request, Why};
 use coordinator::metadata::Metadata;
 use coordinator::runtime::{Answer, RequestError};
 use security::Connector;
+use wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError};
-use crate::wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 
 /// How long a controller may take to respond.
 const ANSWER_MAX: Duration = Duration::from_secs(5);

@@ -54,7 +54,6 @@ struct Link {
 /// A device between two nodes that answers in their place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
-#[non_exhaustive]
 pub enum Barrier {
     /// It refuses new connections, and answers each packet of the others with a reset.
     Firewall,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coordinator::cluster::names::OFFSETS_TOPIC;
 use coordinator::group::consumer::JOIN_EPOCH;
 use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{CommitOffsets, Reply, Request};
@@ -12,6 +13,7 @@ use coordinator::transaction::request::Producer;
 use engine::env::Queue;
 use engine::ids::TopicPartition;
 use replication::partition::Verification;
+use wire::ErrorCode;
 
 use super::transactions::Confirm;
 use super::{Host, Hosted, InternalTopic, Location, machine, patterns, records_bytes_max};
@@ -20,16 +22,12 @@ use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
 use crate::hosted::verification;
 use crate::limits::Tenant;
-use crate::wire::ErrorCode;
 
 impl<E: NetEnv> Shard<E> {
     pub(crate) fn groups(&self) -> &Host<E, Groups> {
         self.state()
     }
 }
-
-/// Name of the topic that stores groups (Kafka's `Topic.GROUP_METADATA_TOPIC_NAME`).
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 impl<E: NetEnv> Hosted<E> for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;

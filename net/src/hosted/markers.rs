@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::cluster::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use coordinator::group::Groups;
 use coordinator::transaction::Transactions;
 use coordinator::transaction::request::{Decision, Request, WriteMarkers};
@@ -17,9 +18,11 @@ use engine::ids::{
 };
 use futures_lite::future;
 use replication::Marker;
+use wire::ErrorCode;
+use wire::write_txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
 
-use super::groups::OFFSETS_TOPIC;
-use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Hosted, machine, serve};
 use crate::broker::admission::queues::Work;
 use crate::broker::concurrency::together;
@@ -28,10 +31,6 @@ use crate::broker::shard::Shard;
 use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
 use crate::limits::Tenant;
-use crate::wire::ErrorCode;
-use crate::wire::write_txn_markers::{
-    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
-};
 
 /// How long a broker may take to write markers, and to have them committed.
 const WRITE_MAX: Duration = Duration::from_secs(5);

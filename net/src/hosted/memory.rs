@@ -12,13 +12,13 @@ use coordinator::runtime::Runtime;
 use coordinator::transaction::Transactions;
 use engine::env::Queue;
 use engine::time::Instant;
+use wire::ErrorCode;
 
 use super::Hosted;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::limits::pool::Full;
 use crate::limits::{Limit, Tenant};
-use crate::wire::ErrorCode;
 
 /// The least time between two counts.
 const COUNT_EVERY: Duration = Duration::from_secs(1);

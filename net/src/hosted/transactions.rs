@@ -5,6 +5,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordinator::cluster::names::TRANSACTIONS_TOPIC;
 use coordinator::image::Image;
 use coordinator::journal::Journal;
 use coordinator::runtime::Runtime;
@@ -14,6 +15,11 @@ use coordinator::transaction::request::{
 };
 use engine::env::Queue;
 use engine::ids::{TopicId, TopicPartition};
+use wire::ErrorCode;
+use wire::add_partitions_to_txn::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
+    AddPartitionsToTxnTransaction,
+};
 
 use super::{Host, Hosted, InternalTopic, ask_partition, locate, markers, records_bytes_max};
 use crate::broker::admission::queues::Work;
@@ -22,20 +28,12 @@ use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
-use crate::wire::ErrorCode;
-use crate::wire::add_partitions_to_txn::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
-    AddPartitionsToTxnTransaction,
-};
 
 impl<E: NetEnv> Shard<E> {
     pub(crate) fn transactions(&self) -> &Host<E, Transactions> {
         self.state()
     }
 }
-
-/// Name of the topic that stores transactions (Kafka's `Topic.TRANSACTION_STATE_TOPIC_NAME`).
-pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// How long the leader of a partition waits for the coordinator of a transaction.
 const CONFIRM_MAX: Duration = Duration::from_secs(5);

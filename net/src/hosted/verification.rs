@@ -13,13 +13,13 @@ use coordinator::transaction::request::Producer;
 use engine::batch::{self, Header};
 use engine::ids::{TopicId, TopicPartition};
 use replication::partition::{Guard, Verification};
+use wire::ErrorCode;
 
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted::transactions::{Confirm, confirm};
 use crate::limits::Tenant;
-use crate::wire::ErrorCode;
 
 /// First version of Produce whose clients leave it to the leader to add partitions to transactions
 /// (`transaction.version` 2).

@@ -3,15 +3,15 @@
 //! The default capacities are shares of the memory that add up to less than all of it ([`Sizing::memory_uses`]). They are
 //! ceilings: memory that a pool does not use is page cache.
 
+use config::connections::UNLIMITED;
+use config::{BrokerConfig, Shown, Source};
 use engine::batch::STORED_BYTES_MAX;
 use engine::journal;
 use engine::producers::PRODUCER_BYTES;
 use tiering::policy::Sizes;
+use wire::RESPONSE_BYTES_MAX;
 
 use super::pool::reserve_of;
-use crate::config::connections::UNLIMITED;
-use crate::config::{BrokerConfig, Shown, Source};
-use crate::wire::RESPONSE_BYTES_MAX;
 
 /// The memory that is assumed where nothing tells it, as in a simulation.
 const MEMORY_BYTES_ASSUMED: usize = 4 << 30;

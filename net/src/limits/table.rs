@@ -202,8 +202,8 @@ fn each_row_is_in_its_place_and_names_a_setting_that_exists() {
     for (at, row) in LIMITS.iter().enumerate() {
         assert_eq!(row.limit as usize, at, "{}", row.name);
         let Some(name) = row.setting.and_then(|it| it.split(' ').next()) else { continue };
-        let is_known = crate::config::settings::find(name).is_some()
-            || engine::config::setting(name).is_some();
+        let is_known =
+            config::settings::find(name).is_some() || engine::config::setting(name).is_some();
         assert!(is_known, "{name}");
     }
 }

@@ -12,7 +12,6 @@ use engine::time::Timestamp;
 
 /// The figures of the whole broker.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Health {
     /// The damaged replicas, each with the reason why it is not repaired yet.
     damaged: Mutex<BTreeMap<TopicPartition, String>>,
@@ -55,7 +54,6 @@ impl Health {
 
 /// The figures of one log directory.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct DirHealth {
     /// Its progress. A standalone broker does not examine that.
     pub state: DirState,
@@ -81,7 +79,6 @@ pub struct DirHealth {
 
 /// The work that the logs of a directory have given its disk in the last seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DiskUse {
     /// The part of the time in which a write or a flush was in flight.
     pub busy_percent: u8,
@@ -93,7 +90,6 @@ pub struct DiskUse {
 
 /// How far a pass of the scrubber has come.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct ScrubProgress {
     /// The bytes that it has read.
     pub bytes: u64,

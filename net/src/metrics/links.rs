@@ -50,7 +50,7 @@ pub struct Report {
 /// The copy of one group's offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupReport {
-    /// See [`crate::wire::links::DescribedGroup::state`].
+    /// See [`wire::links::DescribedGroup::state`].
     pub state: &'static str,
     /// The offsets by which the copy is behind.
     pub behind: i64,

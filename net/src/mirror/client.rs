@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use config::properties;
 use security::Connector;
 use security::allowlist::{Allowlist, Unlisted};
-
-use crate::config::properties;
 
 fn parse(client: &[u8]) -> Result<BTreeMap<String, String>, String> {
     let text = std::str::from_utf8(client).map_err(|_| "the properties are not UTF-8")?;

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use wire::{Message, Request};
+
 use super::{Source, allowed_connector};
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError, ResponseFrame};
-use crate::wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::wire::{Message, Request};
 
 /// How long a broker may take to accept a connection and a login.
 const CONNECT_MAX: Duration = Duration::from_secs(10);

@@ -14,17 +14,17 @@ use engine::time::Timestamp;
 use futures_lite::future;
 use replication::mirror::{Ask, Fetched};
 use replication::partition::CopyError;
+use wire::fetch::{FetchRequest, FetchResponse};
+use wire::list_offsets::{EARLIEST, ListOffsetsRequest, ListOffsetsResponse};
+use wire::offset_for_leader_epoch::{
+    CONSUMER, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+};
+use wire::{Array, ErrorCode, Records, fetch, list_offsets, offset_for_leader_epoch as epochs};
 
 use super::Source;
 use super::connection::{Connection, Problem};
 use super::entry::Entry;
 use crate::env::NetEnv;
-use crate::wire::fetch::{self, FetchRequest, FetchResponse};
-use crate::wire::list_offsets::{self, EARLIEST, ListOffsetsRequest, ListOffsetsResponse};
-use crate::wire::offset_for_leader_epoch::{
-    self as epochs, CONSUMER, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-};
-use crate::wire::{Array, ErrorCode, Records};
 
 /// About the most bytes of one response. A shard holds one for each broker of the source.
 const RESPONSE_BYTES_MAX: i64 = 4 << 20;

@@ -7,13 +7,13 @@ use std::time::Duration;
 use engine::env::Queue;
 use engine::ids::{LeaderEpoch, TopicId};
 use futures_lite::future;
+use wire::ErrorCode;
+use wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
 
 use super::Source;
 use super::connection::{Answer, Connection, Problem};
 use super::entry::{Entry, Leader};
 use crate::env::NetEnv;
-use crate::wire::ErrorCode;
-use crate::wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
 
 /// Version 7 has leader epochs.
 const VERSIONS: (i16, i16) = (7, i16::MAX);

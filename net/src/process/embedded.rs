@@ -6,11 +6,12 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
+use config::properties::escape;
+use config::{Inputs, resolve};
+
 use tempfile::TempDir;
 
 use super::{Hosting, News, Node, Stopped, Supervisor, serve};
-use crate::config::properties::escape;
-use crate::config::{Inputs, resolve};
 
 /// The settings that differ from those of `ringbolt`. Several such brokers share the machine with their clients.
 pub const DEFAULTS: [(&str, &str); 6] = [

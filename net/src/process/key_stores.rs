@@ -8,12 +8,12 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use config::properties::escape;
+use config::{BrokerConfig, properties};
 use security::Settings;
 use security::settings::Properties;
 
 use crate::broker::shard::key_stores::allowed;
-use crate::config::BrokerConfig;
-use crate::config::properties::{self, escape};
 use crate::process::checks::newest;
 
 const FILE: &str = "stores.properties";

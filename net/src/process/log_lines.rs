@@ -9,6 +9,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use config::loggers;
+use config::loggers::{DEFAULT_FILTER, Loggers};
+
 use tracing::{Level, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
@@ -16,7 +19,6 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{EnvFilter, Layer, fmt, reload};
 
 use crate::api::authorizer::{AUDIT_CHANGE, AUDIT_CONSOLE, AUDIT_DENIED};
-use crate::config::loggers::{self, DEFAULT_FILTER, Loggers};
 
 /// Longest line, in bytes. The rest is cut off.
 const LINE_BYTES_MAX: usize = 4 << 10;

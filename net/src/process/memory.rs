@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
+use config::BrokerConfig;
 use nix::sys::resource::{Resource, getrlimit};
-
-use crate::config::BrokerConfig;
 
 /// Fills in `memory.bytes`, unless it is set or the system does not tell.
 pub fn detect(config: &mut BrokerConfig) {

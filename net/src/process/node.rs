@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use config::listeners;
 use coordinator::image::delta::Delta;
 use coordinator::metadata::Metadata;
 use coordinator::quorum::Refusal;
@@ -24,7 +25,6 @@ use crate::cluster::lifecycle::Lifecycle;
 use crate::cluster::lifelines::{self, Lifelines};
 use crate::cluster::metadata::{self, ControllerAccess, StartError};
 use crate::cluster::{controller_server, report};
-use crate::config::listeners;
 use crate::env::NetEnv;
 use crate::metrics::survey::Survey;
 use crate::process::watched::Watched;

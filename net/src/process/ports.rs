@@ -4,8 +4,9 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
+use config::listeners::Listener;
+
 use super::{Stopped, checks};
-use crate::config::listeners::Listener;
 use crate::env::port::{Binding, bind_each};
 
 /// How long start-up waits for a port that is in use …

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use config::{BrokerConfig, ShardCount};
 use engine::env::real::{RealEnv, Runtime, ShardOptions, Shards, StartError, start_shards};
 use nix::errno::Errno;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -11,7 +12,6 @@ use nix::unistd::Pid;
 
 use super::checks::{self, Failed, Note};
 use super::resolve;
-use crate::config::{BrokerConfig, ShardCount};
 use crate::limits::sizing::shards_max;
 
 /// The shards of a broker with these settings, on this machine.
@@ -132,7 +132,7 @@ fn a_broker_for_other_machines_takes_all_cores() {
 
 #[test]
 fn a_list_of_cores_confines_the_broker_and_counts_its_shards() {
-    use crate::config::{Inputs, resolve};
+    use config::{Inputs, resolve};
     let with = |shards: &str, cores: String| {
         let flags =
             vec![("--test", "shards", shards.to_owned()), ("--test", "shards.cores", cores)];

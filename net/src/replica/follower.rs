@@ -19,13 +19,13 @@ use futures_lite::future;
 use replication::fetcher::{Delivery, Fetcher};
 use replication::messages::{AnswerPart, Outcome};
 use replication::partition::Accepted;
+use wire::ErrorCode;
+use wire::fetch::FetchResponse;
 
 use super::{VERSION, decode_answer, encode_ask};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::transport::link::{Link, LinkError, Receiving, ResponseFrame, Sending};
-use crate::wire::ErrorCode;
-use crate::wire::fetch::FetchResponse;
 
 /// How long a leader may take to accept a connection.
 const CONNECT_MAX: Duration = Duration::from_secs(2);

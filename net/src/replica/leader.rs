@@ -27,6 +27,8 @@ use replication::leader::LogMatch;
 use replication::messages::{FetchFault, FetchPart, Outcome, ReplicaFetch};
 use replication::stream::{Head, Read, Stream};
 use smallvec::SmallVec;
+use wire::fetch::{FetchRequest, FetchResponse, ResponseTopic};
+use wire::{ErrorCode, Outgoing, RESPONSE_BYTES_MAX, encode_response};
 
 use super::reads::{Batches, Limits, ReadOne, read_all};
 use super::{VERSION, decode_ask, encode_part};
@@ -35,8 +37,6 @@ use crate::broker::routes::Use;
 use crate::broker::shard::ready_set::{RESCAN_EVERY, ReadySet, Urgency, Watcher};
 use crate::broker::shard::{Shard, handover};
 use crate::env::NetEnv;
-use crate::wire::fetch::{FetchRequest, FetchResponse, ResponseTopic};
-use crate::wire::{ErrorCode, Outgoing, RESPONSE_BYTES_MAX, encode_response};
 
 /// How long a new high watermark waits for batches to travel with, at most twice. No client waits for it: a follower needs
 /// it for retention, compaction and a later leadership. Streams with 40 batches a second never send it alone.

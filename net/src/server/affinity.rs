@@ -12,6 +12,10 @@ use std::cell::Cell;
 
 use engine::env::Queue;
 use engine::ids::{PartitionIndex, TopicPartition};
+use wire::fetch::FetchRequest;
+use wire::produce::ProduceRequest;
+use wire::share_fetch::ShareFetchRequest;
+use wire::{Message, Reader, RequestHeader};
 
 use super::authentication::Authentication;
 use super::{Arrival, Connection, serve};
@@ -19,10 +23,6 @@ use crate::broker::shard::Shard;
 use crate::broker::topic_of;
 use crate::env::{NetEnv, Stream};
 use crate::scaling::sample::Meter;
-use crate::wire::fetch::FetchRequest;
-use crate::wire::produce::ProduceRequest;
-use crate::wire::share_fetch::ShareFetchRequest;
-use crate::wire::{Message, Reader, RequestHeader};
 
 /// Number of requests in a sample. Their partitions decide which shard serves the connection.
 const SAMPLE_REQUESTS: u32 = 8;

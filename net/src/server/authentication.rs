@@ -16,6 +16,11 @@ use std::time::Duration;
 use engine::time::{Instant, Timestamp};
 use security::sasl::{self, Failure, Mechanism, Step};
 use security::{Acceptor, Principal, Security};
+use wire::apis::API_VERSIONS;
+use wire::sasl::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use wire::{Encoded, ErrorCode, Message, Reader, RequestHeader};
 
 use crate::api::authorizer::AUDIT_DENIED;
 use crate::api::context::{Client, Listener, Role};
@@ -23,11 +28,6 @@ use crate::api::credentials::Stored;
 use crate::broker::admission::queues::Handshakes;
 use crate::env::NetEnv;
 use crate::transport::channel::Channel;
-use crate::wire::apis::API_VERSIONS;
-use crate::wire::sasl::{
-    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
-};
-use crate::wire::{Encoded, ErrorCode, Message, Reader, RequestHeader};
 
 /// Longest time that a connection may stay a stranger.
 pub const STRANGER_TIME_MAX: Duration = Duration::from_secs(10);

@@ -26,6 +26,12 @@ use coordinator::cluster::quota::Kind;
 use engine::time::Instant;
 use futures_lite::{FutureExt, future};
 use smallvec::SmallVec;
+use wire::apis::Handling;
+use wire::fetch::FetchRequest;
+use wire::produce::ProduceRequest;
+use wire::sasl::SaslAuthenticateRequest;
+use wire::share_fetch::ShareFetchRequest;
+use wire::{DecodeErrorKind, HeaderError, Message, Outgoing, Reader, RequestHeader, lossy};
 
 use super::authentication::{Authentication, Intercepted, WIPED_FRAME_BYTES_MAX};
 use super::{Connection, End};
@@ -45,12 +51,6 @@ use crate::replica::leader::{ReplicaRequest, Session};
 use crate::transport::budget::{Held, SMALL_BYTES};
 use crate::transport::frame::Frame;
 use crate::transport::inbox::Inbox;
-use crate::wire::apis::Handling;
-use crate::wire::fetch::FetchRequest;
-use crate::wire::produce::ProduceRequest;
-use crate::wire::sasl::SaslAuthenticateRequest;
-use crate::wire::share_fetch::ShareFetchRequest;
-use crate::wire::{DecodeErrorKind, HeaderError, Message, Outgoing, Reader, RequestHeader, lossy};
 
 /// Responses that are ready together leave in one write, up to about this many bytes.
 const TOGETHER_BYTES_MAX: usize = 16 << 10;

@@ -4,14 +4,15 @@
 //! and knows the versions; a client asks for them first. The name alone grants nothing: the authorizer
 //! still demands `ClusterAction`.
 
+use wire::api_versions::ApiVersionsRequest;
+use wire::{Message, Reader, RequestHeader};
+
 use super::accept::admit_on_peer_listener;
 use super::authentication::Authentication;
 use super::{Connection, End};
 use crate::api::context::Role;
 use crate::env::NetEnv;
 use crate::transport::link::CLIENT_ID;
-use crate::wire::api_versions::ApiVersionsRequest;
-use crate::wire::{Message, Reader, RequestHeader};
 
 impl<E: NetEnv> Connection<E> {
     /// Gives a client on the inter-broker listener the quotas and limits of any other.

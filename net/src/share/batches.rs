@@ -9,13 +9,13 @@ use engine::batch::{HEADER_BYTES, Header};
 use engine::env::Piece;
 use engine::ids::{Offset, TopicPartition};
 use replication::Isolation;
+use wire::ErrorCode;
 
 use crate::broker::errors;
 use crate::broker::partitions::read;
 use crate::broker::partitions::read::{Found, ReadSpec, Reader, Route};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::ErrorCode;
 
 /// How much of a file is read for one header. Short batches then cost one system call for many.
 const LOOKAHEAD_BYTES: usize = 1 << 10;

@@ -21,6 +21,8 @@ use engine::ids::{PartitionIndex, TopicPartition};
 use engine::log::Aside;
 use engine::time::Timestamp;
 use replication::{Acks, Isolation};
+use wire::ErrorCode;
+use wire::share_peers::{DeadLettersRequest, DeadLettersResponse};
 
 use super::batches;
 use super::partition::{self, SharePartition};
@@ -31,8 +33,6 @@ use crate::broker::shard::Shard;
 use crate::broker::shard::decide::ask_controller;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
-use crate::wire::ErrorCode;
-use crate::wire::share_peers::{DeadLettersRequest, DeadLettersResponse};
 
 /// The topic setting with which a topic accepts dead letters.
 const OPT_IN: &str = "errors.deadletterqueue.group.enable";

@@ -15,6 +15,7 @@ use engine::time::Instant;
 use engine::wait;
 use futures_lite::FutureExt;
 use futures_lite::future::{self, BoxedLocal};
+use wire::ErrorCode;
 
 use super::partition::{self, SharePartition, isolation};
 use super::{Failure, batches};
@@ -27,7 +28,6 @@ use crate::broker::shard::Shard;
 use crate::broker::shard::calls::Awaited;
 use crate::env::NetEnv;
 use crate::transport::budget::Held;
-use crate::wire::ErrorCode;
 
 /// How long an acknowledgement waits for its save: Kafka's `share.coordinator.write.timeout.ms`. It may still take
 /// effect afterwards.

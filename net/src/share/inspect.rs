@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use coordinator::group::share::window::{State, Window};
 use engine::ids::{BrokerId, TopicPartition};
+use wire::ErrorCode;
+use wire::share_peers::{
+    InspectedPartition, ShareInspectRequest, ShareInspectResponse, WindowStatus,
+};
 
 use super::partition::{self, SharePartition};
 use crate::broker::concurrency::together;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::ErrorCode;
-use crate::wire::share_peers::{
-    InspectedPartition, ShareInspectRequest, ShareInspectResponse, WindowStatus,
-};
 
 /// How long a leader may take. Without its response, its partitions' lag is unknown.
 const CALL_MAX: Duration = Duration::from_secs(2);

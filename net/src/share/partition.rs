@@ -17,6 +17,7 @@ use engine::time::{Instant, Timestamp};
 use engine::wait::{self, Turns, Watch};
 use futures_lite::future;
 use replication::{Isolation, Partition};
+use wire::ErrorCode;
 
 use super::batches::Density;
 use super::dead_letters;
@@ -24,7 +25,6 @@ use super::store::SaveQueue;
 use crate::broker::errors;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::ErrorCode;
 
 pub(crate) mod transfer;
 

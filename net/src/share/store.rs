@@ -16,6 +16,8 @@ use coordinator::group::share::{Action, Reply};
 use engine::env::Queue;
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 use futures_lite::future;
+use wire::ErrorCode;
+use wire::share_peers::{ShareStoreRequest, ShareStoreResponse, StoreResult, StoreStep};
 
 use super::partition::{self, Group, SharePartition};
 use super::{code_of, dead_letters};
@@ -23,8 +25,6 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::hosted;
 use crate::limits::Tenant;
-use crate::wire::ErrorCode;
-use crate::wire::share_peers::{ShareStoreRequest, ShareStoreResponse, StoreResult, StoreStep};
 
 /// Most windows of one request.
 const STEPS_MAX: usize = 256;

@@ -9,11 +9,11 @@ use engine::env::Region;
 use engine::wait::Permit;
 use security::rustls;
 use smallvec::SmallVec;
+use wire::{Outgoing, Run};
 
 use crate::env::{Contiguous, Gathered, NetEnv, Stream};
 use crate::limits::Tenant;
 use crate::transport::inbox::Inbox;
-use crate::wire::{Outgoing, Run};
 
 /// Most bytes that a peer may send during the handshake. A chain of four RSA certificates has 8 KiB.
 pub const HANDSHAKE_BYTES_MAX: usize = 24 << 10;

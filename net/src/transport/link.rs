@@ -14,6 +14,10 @@ use engine::wait::FairSemaphore;
 use futures_lite::{FutureExt, future};
 use security::zeroize::Zeroizing;
 use security::{Connector, sasl};
+use wire::sasl::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use wire::{DecodeError, Encoded, ErrorCode, Message, Request, decode_response, encode_request};
 
 use crate::env::{NetEnv, Stream};
 use crate::limits::Tenant;
@@ -21,12 +25,6 @@ use crate::transport::channel::Channel;
 use crate::transport::dial::connect_any;
 use crate::transport::frame::Frame;
 use crate::transport::inbox::{Inbox, InboxError, Spare};
-use crate::wire::sasl::{
-    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
-};
-use crate::wire::{
-    DecodeError, Encoded, ErrorCode, Message, Request, decode_response, encode_request,
-};
 
 /// The `client.id` of all requests between nodes.
 pub const CLIENT_ID: &str = "ringbolt";

@@ -6,6 +6,10 @@ use engine::env::Piece;
 use engine::log::ReadError;
 use replication::Isolation;
 use smallvec::SmallVec;
+use wire::fetch::{
+    AbortedTransaction, EpochEndOffset, FetchResponse, ResponsePartition, ResponseTopic,
+};
+use wire::{ErrorCode, Outgoing, Records, RequestHeader, encode_response};
 
 use super::view::{Seen, Slot, View};
 use crate::api::leaders::Leaders;
@@ -14,10 +18,6 @@ use crate::broker::errors;
 use crate::broker::partitions::read::{Fault, Found, SlotRead};
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::fetch::{
-    AbortedTransaction, EpochEndOffset, FetchResponse, ResponsePartition, ResponseTopic,
-};
-use crate::wire::{ErrorCode, Outgoing, Records, RequestHeader, encode_response};
 
 /// First version whose response names the current leader (KIP-951).
 const LEADERS_VERSION_MIN: i16 = 16;

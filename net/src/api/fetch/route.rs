@@ -7,11 +7,11 @@
 use coordinator::cluster::Partition;
 use coordinator::image::Image;
 use engine::ids::{BrokerId, PartitionIndex};
+use wire::fetch::FetchRequest;
 
 use crate::api::admin;
 use crate::broker::options::Options;
 use crate::broker::partitions::read::Route;
-use crate::wire::fetch::FetchRequest;
 
 /// The replica id of `kafka-replica-verification`, which reads every replica.
 const DEBUGGING_CONSUMER: i32 = -2;

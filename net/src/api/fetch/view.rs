@@ -13,6 +13,7 @@ use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::log::ReaderId;
 use engine::time::Instant;
 use replication::Isolation;
+use wire::ErrorCode;
 
 use super::route::Reach;
 use crate::broker::admission::fetch_session::{Key, TopicKey, Want};
@@ -23,7 +24,6 @@ use crate::broker::shard::Shard;
 use crate::broker::shard::ready_set::{RESCAN_EVERY, ReadySet, Urgency};
 use crate::env::NetEnv;
 use crate::limits::Tenant;
-use crate::wire::ErrorCode;
 
 /// About the memory of a slot, in bytes, and that of its watches and their wakers.
 pub(super) const SLOT_BYTES: usize = size_of::<Slot>() + 32;

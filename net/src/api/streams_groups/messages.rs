@@ -8,23 +8,20 @@ use coordinator::group::streams::describe::{Described, DescribedMember};
 use coordinator::group::streams::heartbeat::{Heartbeat, HeartbeatReply};
 use coordinator::group::streams::topology::{InternalTopic, Subtopology, Topology};
 use coordinator::group::streams::{Fault, Task, TaskOffsets, Tasks, assignor, by_subtopology};
+use wire::streams_group_heartbeat::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
+use wire::{Array, streams_group_describe as describe, streams_group_heartbeat as heartbeat};
 
 use crate::share::Failure;
-use crate::wire::Array;
-use crate::wire::streams_group_describe as describe;
-use crate::wire::streams_group_heartbeat::{
-    self as wire, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
-};
 
 /// Kafka's defaults. No warm-up task is ever assigned, and the offsets only show which state a process has.
 const RECOVERY_LAG: i32 = 10_000;
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
 
-fn pairs(all: &Array<'_, wire::KeyValue<'_>>) -> Vec<(String, String)> {
+fn pairs(all: &Array<'_, heartbeat::KeyValue<'_>>) -> Vec<(String, String)> {
     all.iter().map(|it| (it.key.into(), it.value.into())).collect()
 }
 
-fn tasks(all: &Array<'_, wire::TaskIds<'_>>) -> BTreeSet<Task> {
+fn tasks(all: &Array<'_, heartbeat::TaskIds<'_>>) -> BTreeSet<Task> {
     let mut tasks = BTreeSet::new();
     for of in all {
         let id: Arc<str> = of.subtopology_id.into();
@@ -33,18 +30,18 @@ fn tasks(all: &Array<'_, wire::TaskIds<'_>>) -> BTreeSet<Task> {
     tasks
 }
 
-fn offsets(all: &Array<'_, wire::TaskOffset<'_>>) -> TaskOffsets {
+fn offsets(all: &Array<'_, heartbeat::TaskOffset<'_>>) -> TaskOffsets {
     all.iter().map(|it| (Task::new(it.subtopology_id, it.partition), it.offset)).collect()
 }
 
-fn internal(told: wire::InternalTopic<'_>) -> InternalTopic {
+fn internal(told: heartbeat::InternalTopic<'_>) -> InternalTopic {
     let mut topic = InternalTopic::default();
     (topic.partitions, topic.replication_factor) = (told.partitions, told.replication_factor);
     (topic.configs, topic.name) = (pairs(&told.topic_configs), told.name.into());
     topic
 }
 
-fn topology(told: &wire::Topology<'_>) -> Result<Arc<Topology>, Fault> {
+fn topology(told: &heartbeat::Topology<'_>) -> Result<Arc<Topology>, Fault> {
     let mut topology = Topology::default();
     topology.epoch = told.epoch;
     for part in &told.subtopologies {
@@ -104,24 +101,24 @@ pub(super) fn heartbeat(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<He
     Ok(beat)
 }
 
-fn told_tasks(tasks: &BTreeSet<Task>) -> Array<'static, wire::TaskIds<'static>> {
+fn told_tasks(tasks: &BTreeSet<Task>) -> Array<'static, heartbeat::TaskIds<'static>> {
     let each = by_subtopology(tasks).into_iter();
-    each.map(|(id, partitions)| wire::TaskIds {
+    each.map(|(id, partitions)| heartbeat::TaskIds {
         subtopology_id: id.to_owned().into(),
         partitions: partitions.into(),
     })
     .collect()
 }
 
-fn told_pairs(all: &[(String, String)]) -> Array<'static, wire::KeyValue<'static>> {
+fn told_pairs(all: &[(String, String)]) -> Array<'static, heartbeat::KeyValue<'static>> {
     all.iter()
         .cloned()
-        .map(|(key, value)| wire::KeyValue { key: key.into(), value: value.into() })
+        .map(|(key, value)| heartbeat::KeyValue { key: key.into(), value: value.into() })
         .collect()
 }
 
-fn told_endpoint((host, port): (String, u16)) -> wire::Endpoint<'static> {
-    wire::Endpoint { host: host.into(), port }
+fn told_endpoint((host, port): (String, u16)) -> heartbeat::Endpoint<'static> {
+    heartbeat::Endpoint { host: host.into(), port }
 }
 
 pub(super) fn heartbeat_response(
@@ -142,24 +139,24 @@ pub(super) fn heartbeat_response(
     };
     let partitions = |all: Vec<(String, Vec<i32>)>| {
         all.into_iter()
-            .map(|(topic, all)| wire::TopicPartitions {
+            .map(|(topic, all)| heartbeat::TopicPartitions {
                 topic: topic.into(),
                 partitions: all.into(),
             })
             .collect()
     };
     let endpoints = reply.endpoints.map(|all| {
-        let each = all.into_iter().map(|it| wire::EndpointToPartitions {
+        let each = all.into_iter().map(|it| heartbeat::EndpointToPartitions {
             user_endpoint: told_endpoint(it.address),
             active_partitions: partitions(it.active),
             standby_partitions: partitions(it.standby),
         });
         each.collect()
     });
-    let notices = reply
-        .notices
-        .into_iter()
-        .map(|(status, why)| wire::Status { status_code: status as i8, status_detail: why.into() });
+    let notices = reply.notices.into_iter().map(|(status, why)| heartbeat::Status {
+        status_code: status as i8,
+        status_detail: why.into(),
+    });
     StreamsGroupHeartbeatResponse {
         member_id: member.into(),
         member_epoch: reply.epoch,
@@ -195,7 +192,7 @@ pub(super) fn described(
     let is_not_ready = group.state == "NotReady";
     let names = |all: &[String]| all.iter().cloned().map(Cow::Owned).collect();
     let internal = |all: &[InternalTopic]| {
-        let each = all.iter().map(|it| wire::InternalTopic {
+        let each = all.iter().map(|it| heartbeat::InternalTopic {
             name: it.name.clone().into(),
             partitions: group.plan.partitions.get(&it.name).copied().unwrap_or(it.partitions),
             replication_factor: it.replication_factor,
@@ -233,7 +230,7 @@ fn member(it: DescribedMember) -> describe::Member<'static> {
         warmup_tasks: Array::new(),
     };
     let offsets = |all: TaskOffsets| {
-        let each = all.into_iter().map(|(task, offset)| wire::TaskOffset {
+        let each = all.into_iter().map(|(task, offset)| heartbeat::TaskOffset {
             subtopology_id: task.subtopology.to_string().into(),
             partition: task.partition,
             offset,

@@ -12,15 +12,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use engine::ids::TopicPartition;
 use engine::mutants::is_active;
-
-use crate::wire::ErrorCode;
+use wire::ErrorCode;
 
 /// The parts of a table for each shard that uses it.
 const PARTS_PER_SHARD: usize = 4;
 
 /// One bug of sessions. A test switches it on with [`engine::mutants::with`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum ShareMutant {
     /// A session's partitions rotate with its epoch, which acknowledgements advance too.
     RotatesByEpoch,

@@ -24,6 +24,8 @@ use futures_lite::future;
 use replication::partition::{Guard, Refused};
 use replication::{Acks, Partition, Ticket};
 use smallvec::SmallVec;
+use wire::produce::ProduceRequest;
+use wire::{ErrorCode, Message};
 
 use crate::broker::admission::queues::Work;
 use crate::broker::admission::usage::Meter;
@@ -32,14 +34,11 @@ use crate::broker::deadline::in_time;
 use crate::broker::partitions::retries::{self, Comparison};
 use crate::broker::partitions::{Partitions, Unavailable, producers};
 use crate::broker::routes::Lease;
-use crate::broker::shard::forwarded::serve;
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};
 use crate::metrics::Stage;
 use crate::transport::budget::{Account, Held};
 use crate::transport::frame::Frame;
-use crate::wire::produce::ProduceRequest;
-use crate::wire::{ErrorCode, Message};
 
 /// How many bytes the compressed batches of a request may inflate to per request byte, on top of
 /// the limit for a single batch. Machine-written text reaches a tenth of this.

@@ -10,6 +10,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::dynamic::MOVE_RATE;
 use coordinator::controller::{Reply, Request};
 use engine::env::{File, Open, Queue, Trouble};
 use engine::ids::{BrokerEpoch, TopicPartition};
@@ -21,7 +22,6 @@ pub use crate::broker::partitions::pending_moves::{Move, Moves};
 use crate::broker::partitions::{Partitions, Unavailable};
 use crate::broker::storage::files::{discard, size};
 use crate::broker::storage::log_dirs::partition_dir;
-use crate::config::dynamic::MOVE_RATE;
 use crate::env::NetEnv;
 
 /// Roughly how many bytes are copied while the partition is closed: some 100 ms.

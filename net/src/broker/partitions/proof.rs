@@ -13,12 +13,12 @@ use engine::batch::batches;
 use engine::ids::{BrokerEpoch, BrokerId, Offset, TopicPartition};
 use engine::log::Limit;
 use engine::mutants::is_active;
+use wire::ErrorCode;
+use wire::health::{OffsetRange, ReadReplicaRequest, ReadReplicaResponse};
 
 use super::Partitions;
 use crate::broker::storage::holdings::Holdings;
 use crate::env::NetEnv;
-use crate::wire::ErrorCode;
-use crate::wire::health::{OffsetRange, ReadReplicaRequest, ReadReplicaResponse};
 
 /// One check ends after so many bytes, gaps or so much time.
 const CHECK_BYTES: usize = 64 << 20;

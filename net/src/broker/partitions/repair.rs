@@ -14,6 +14,8 @@ use engine::log::repair::{RepairError, ReplicaCopy, Replicas, Unserved};
 use engine::mutants::is_active;
 use futures_lite::future;
 use replication::Partition;
+use wire::ErrorCode;
+use wire::health::{ReadReplicaRequest, ReadReplicaResponse};
 
 use super::lost::Defect;
 use super::proof::Progress;
@@ -21,8 +23,6 @@ use crate::broker::partitions::Partitions;
 use crate::broker::storage::holdings::Holdings;
 use crate::env::NetEnv;
 use crate::transport::link::LinkError;
-use crate::wire::ErrorCode;
-use crate::wire::health::{ReadReplicaRequest, ReadReplicaResponse};
 
 /// How long another broker may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);

@@ -13,7 +13,6 @@ use engine::producers::{SequenceCheck, Written};
 
 /// A bug of this comparison, which the simulation has to catch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum RetryMutant {
     /// A batch counts as a retry by its producer id and sequence alone.
     TrustsSequences,

@@ -6,7 +6,6 @@ use engine::ids::BrokerId;
 use replication::Partition;
 use replication::role::{self, Assignment};
 
-use crate::broker::shard::isr::alter_partitions;
 use crate::env::NetEnv;
 
 /// A partition's assignment in the image, in the form that replicas use.

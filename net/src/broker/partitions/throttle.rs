@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::dynamic::{FOLLOWER_RATE, LEADER_RATE};
 use engine::config::{NamedReplicas, replicas};
 use engine::env::Queue;
 use engine::histogram::raise;
@@ -18,9 +19,8 @@ use engine::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use engine::wait::Watch;
 use replication::Partition;
 
-use crate::broker::admission::replica_rates::{Limits, Throttle};
+use crate::broker::admission::replica_rates::Limits;
 use crate::broker::context::ShardContext;
-use crate::config::dynamic::{FOLLOWER_RATE, LEADER_RATE};
 use crate::env::NetEnv;
 
 /// Longest wait of a throttled replica before its limits are checked again: a rate may have been

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use config::dynamic::Dynamic;
 use coordinator::cluster::tiers::READ_ONLY;
 use coordinator::cluster::{Overrides, broker_settings};
 use coordinator::controller::{Change, ConfigChange, Edit, Reply, Request, TierChange};
@@ -18,8 +19,6 @@ use tiering::host::Host;
 use tiering::policy::Settings;
 
 use crate::broker::context::ShardContext;
-use crate::config;
-use crate::config::dynamic::Dynamic;
 use crate::env::NetEnv;
 
 struct ShardHost<E: NetEnv> {

@@ -6,6 +6,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::topic;
 use coordinator::cluster::tiers::{TierMutant, is_tiered};
 use coordinator::controller::TierChange;
 use engine::env::Queue;
@@ -24,7 +25,6 @@ use super::maintenance::follows_source;
 use super::tier_host::{alter, spawn};
 use crate::broker::admission::queues::Work;
 use crate::broker::deadline::in_time;
-use crate::config::topic;
 use crate::env::NetEnv;
 use crate::limits::Tenant;
 

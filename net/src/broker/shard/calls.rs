@@ -19,7 +19,7 @@ use futures_lite::future;
 
 use crate::broker::routes::Use;
 use crate::broker::shard::mesh::Answering;
-use crate::broker::shard::{Call, Erased, Shard, ShardEnds, ShardMesh, mesh};
+use crate::broker::shard::{Call, Erased, Shard, mesh};
 use crate::env::NetEnv;
 use crate::limits::Tenant;
 

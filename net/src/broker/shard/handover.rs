@@ -16,11 +16,11 @@ use coordinator::controller::{HealingMutant, Reply, Request};
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use engine::mutants::is_active;
 use engine::time::Instant;
+use wire::metadata::MetadataRequest;
 
 use crate::broker::concurrency::together;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
-use crate::wire::metadata::MetadataRequest;
 
 /// A handover is remembered for so many times `replica.lag.time.max.ms`.
 const LAGS_BETWEEN: u32 = 10;

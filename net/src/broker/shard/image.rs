@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use config::dynamic::Dynamic;
 use coordinator::cluster::features::DEFAULTS_VERSION;
 use coordinator::image::Image;
 use coordinator::image::delta::Delta;
@@ -10,7 +11,6 @@ use tiering::remote::Access;
 
 use crate::broker::options::Options;
 use crate::broker::shard::{Shard, key_stores};
-use crate::config::dynamic::Dynamic;
 use crate::env::NetEnv;
 
 impl<E: NetEnv> Shard<E> {

@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use config::BrokerConfig;
 use coordinator::cluster::ClusterId;
 use coordinator::metadata::directory;
 use engine::env::real::permissions;
@@ -18,7 +19,6 @@ use super::log_dirs::DirList;
 use super::metadata_dir::{is_same, metadata_holder, metadata_home, place_metadata};
 use super::{DataLock, Failed, Identity, Reserve, Session};
 use crate::broker::storage::log_dirs::{LogDir, LogDirs};
-use crate::config::BrokerConfig;
 
 /// The directories of a running node.
 pub(crate) struct Directories {

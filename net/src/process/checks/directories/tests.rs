@@ -3,12 +3,12 @@
 use std::cell::Cell;
 use std::os::unix::fs::PermissionsExt;
 
+use config::{Inputs, resolve};
 use coordinator::controller::Loss;
 use engine::ids::BrokerId;
 use tempfile::TempDir;
 
 use super::*;
-use crate::config::{Inputs, resolve};
 use crate::process::checks::sealed;
 
 const ALONE: &str = "";
