@@ -29,7 +29,6 @@ use engine::ids::{Offset, ProducerId};
 use engine::time::Instant;
 
 use crate::machine::{Machine, Observed, Outcome, Token};
-use crate::runtime;
 use classic::Live;
 use classic::context::ClassicContext;
 use classic::member::Member;
@@ -40,8 +39,10 @@ use offsets::pending::Pending;
 use offsets::sweep::{self, Sweep};
 use records::bytes::STRING_BYTES_MAX;
 use records::{OffsetKey, OffsetValue, Record};
-use request::{ANSWER_BYTES_MAX, Described, FetchOffsets, Fetched};
-use request::{GroupFault, Heartbeat, Join, Joined, Leave, Left, Reply, Request, Sync};
+use request::{
+    ANSWER_BYTES_MAX, Described, FetchOffsets, Fetched, GroupFault, Heartbeat, Join, Joined, Leave,
+    Left, Reply, Request, Sync,
+};
 use timers::{Alarm, Timers};
 
 pub mod assignor;

@@ -104,7 +104,7 @@ pub enum Verdict {
 }
 
 /// The promotion of one topic. It keeps nothing durable: a successor watches the source anew.
-#[derive(Clone, Debug, Default, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Promotion {
     /// The ends at the last look, and since when the source has had them.
     last: Option<(Vec<Ends>, Instant)>,
@@ -168,7 +168,7 @@ mod tests {
     fn only_its_own_offsets_move_backwards() {
         let at = |offset, leader_epoch| GroupOffset { offset, leader_epoch, metadata: "m".into() };
         let copy = |local: Option<GroupOffset>, last_copied, high_watermark| {
-            offset_to_copy(&at(50, 3), local.as_ref(), last_copied, high_watermark, None)
+            offset_to_copy(&at(50, 3), local.as_ref(), last_copied, high_watermark)
         };
         assert_eq!(copy(None, None, 50), Some(at(50, 3)));
         assert_eq!(copy(None, None, 40), Some(at(40, -1)));

@@ -35,7 +35,6 @@ use engine::mutants::{active, is_active};
 use engine::time::Instant;
 
 use crate::machine::{Footprint, LISTED_WEIGHT, Machine, Observed, Outcome, Token};
-use crate::runtime;
 use crate::timers::Timers;
 use records::Record;
 use request::{Reply, Request, WriteMarkers};

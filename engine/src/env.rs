@@ -27,6 +27,7 @@ mod trouble;
 pub mod activity;
 mod read_buffer;
 pub mod real;
+#[cfg(feature = "sim")]
 pub mod sim;
 
 pub use memory::keep_heap_off_huge_pages;

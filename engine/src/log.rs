@@ -716,7 +716,6 @@ impl<E: Env> State<E> {
         segments: VecDeque<Rc<Segment<E>>>,
         (epochs, producers): (Epochs, Producers),
         (holes, cleaned): (Holes, Offset),
-        bounds: &Bounds,
     ) -> State<E> {
         let active = segments.back().expect("a log has an active segment").base;
         let progress = Progress::new(end, active, crate::mutants::active::<Mutant>().is_some());

@@ -4,120 +4,112 @@
 //! is understood by exactly one decoder. This file belongs to `net/fuzz` and is included by
 //! `net/tests/wire/bounds.rs`.
 
-use net::wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use net::wire::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
-use net::wire::alter_acls::{
+use wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use wire::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use wire::alter_acls::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
 };
-use net::wire::alter_configs::*;
-use net::wire::alter_partition_reassignments::{
+use wire::alter_configs::*;
+use wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
-use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
-use net::wire::api_versions::*;
-use net::wire::client_quotas::{
+use wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
+use wire::api_versions::*;
+use wire::client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse,
 };
-use net::wire::consumer_group_describe::{
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
-};
-use net::wire::consumer_group_heartbeat::{
+use wire::consumer_group_describe::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
+use wire::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
-use net::wire::control::{ControlRequest, ControlResponse};
-use net::wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse};
-use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
-use net::wire::delegation_tokens::{
+use wire::control::{ControlRequest, ControlResponse};
+use wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse};
+use wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
+use wire::delegation_tokens::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
-use net::wire::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
-use net::wire::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
-use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
-use net::wire::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
-use net::wire::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
-use net::wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
-use net::wire::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
-use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use net::wire::describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
-use net::wire::describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
-use net::wire::describe_topic_partitions::{
+use wire::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
+use wire::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
+use wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+use wire::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
+use wire::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
+use wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
+use wire::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
+use wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use wire::describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
+use wire::describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
+use wire::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
 };
-use net::wire::describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse};
-use net::wire::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
-use net::wire::end_txn::{EndTxnRequest, EndTxnResponse};
-use net::wire::fetch::{FetchRequest, FetchResponse};
-use net::wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
-use net::wire::health::{
+use wire::describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse};
+use wire::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
+use wire::end_txn::{EndTxnRequest, EndTxnResponse};
+use wire::fetch::{FetchRequest, FetchResponse};
+use wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
+use wire::health::{
     ClearFindingsRequest, ClearFindingsResponse, DescribeHealthRequest, DescribeHealthResponse,
     ReadReplicaRequest, ReadReplicaResponse, StartScrubRequest, StartScrubResponse,
 };
-use net::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use net::wire::join_group::{JoinGroupRequest, JoinGroupResponse};
-use net::wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
-use net::wire::lifeline::{LifelineRequest, LifelineResponse};
-use net::wire::links::{
+use wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use wire::join_group::{JoinGroupRequest, JoinGroupResponse};
+use wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
+use wire::lifeline::{LifelineRequest, LifelineResponse};
+use wire::links::{
     AlterLinkRequest, AlterLinkResponse, DescribeLinksRequest, DescribeLinksResponse,
 };
-use net::wire::list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse};
-use net::wire::list_groups::{ListGroupsRequest, ListGroupsResponse};
-use net::wire::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
-use net::wire::list_partition_reassignments::{
+use wire::list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+use wire::list_groups::{ListGroupsRequest, ListGroupsResponse};
+use wire::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+use wire::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
-use net::wire::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
-use net::wire::metadata::{MetadataRequest, MetadataResponse};
-use net::wire::metadata_fetch::{MetadataFetchRequest, MetadataFetchResponse};
-use net::wire::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
-use net::wire::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
-use net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
-use net::wire::offset_for_leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-};
-use net::wire::produce::{ProduceRequest, ProduceResponse};
-use net::wire::quorum::{QuorumRequest, QuorumResponse};
-use net::wire::quorum_change::{QuorumChangeRequest, QuorumChangeResponse};
-use net::wire::restore::{
+use wire::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
+use wire::metadata::{MetadataRequest, MetadataResponse};
+use wire::metadata_fetch::{MetadataFetchRequest, MetadataFetchResponse};
+use wire::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use wire::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
+use wire::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
+use wire::offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use wire::produce::{ProduceRequest, ProduceResponse};
+use wire::quorum::{QuorumRequest, QuorumResponse};
+use wire::quorum_change::{QuorumChangeRequest, QuorumChangeResponse};
+use wire::restore::{
     CleanBucketRequest, CleanBucketResponse, ListStoredTopicsRequest, ListStoredTopicsResponse,
     RestoreTopicRequest, RestoreTopicResponse,
 };
-use net::wire::sasl::{
+use wire::sasl::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use net::wire::scram_credentials::{
+use wire::scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
-use net::wire::share_fetch::{
+use wire::share_fetch::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
 };
-use net::wire::share_group_describe::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
-use net::wire::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use net::wire::share_group_offsets::{
+use wire::share_group_describe::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+use wire::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use wire::share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsResponse,
 };
-use net::wire::share_peers::{
+use wire::share_peers::{
     DeadLettersRequest, DeadLettersResponse, ShareInspectRequest, ShareInspectResponse,
     ShareStoreRequest, ShareStoreResponse,
 };
-use net::wire::streams_group_describe::{
-    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
-};
-use net::wire::streams_group_heartbeat::{
-    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
-};
-use net::wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
-use net::wire::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-use net::wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use net::wire::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use net::wire::write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use net::wire::{
+use wire::streams_group_describe::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
+use wire::streams_group_heartbeat::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
+use wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use wire::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use wire::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use wire::write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use wire::{
     DecodeError, Field, Measure, Message, Reader, Request, RequestHeader, Shape, Version, Writer,
     encode_request, encode_response,
 };
@@ -339,11 +331,7 @@ pub fn walk_frame(data: &[u8]) -> Option<(&'static Entry, i16, &[u8])> {
     let entry = REQUESTS.iter().find(|entry| entry.key == header.api.key);
     let entry = entry.expect("every API of the table has a request");
     if !header.api.accepts(header.version) {
-        assert_eq!(
-            header.api.key,
-            net::wire::apis::API_VERSIONS,
-            "only this may be of any version"
-        );
+        assert_eq!(header.api.key, wire::apis::API_VERSIONS, "only this may be of any version");
         return None;
     }
     let body = &data[reader.position()..];

@@ -3,9 +3,9 @@
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use client::Client;
 use net::EmbeddedBroker;
-use net::client::Client;
-use net::wire::metadata::{MetadataRequest, RequestTopic};
+use wire::metadata::{MetadataRequest, RequestTopic};
 
 /// The names of a broker's topics, after it has created these.
 fn topics(broker: &EmbeddedBroker, new: &[&str]) -> Vec<String> {

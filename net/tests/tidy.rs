@@ -20,12 +20,16 @@ use rules::RULES;
 use source::Source;
 
 /// The line of crates; each imports only what stands before it.
-const LINE: [&str; 9] = [
+const LINE: [&str; 13] = [
     "engine",
     "replication",
     "coordinator",
     "security",
     "tiering",
+    "history",
+    "wire",
+    "config",
+    "client",
     "net",
     "operate",
     "ringbolt",
@@ -90,6 +94,12 @@ fn sources() -> Vec<Source> {
     each.collect()
 }
 
+/// The crate that a file belongs to: the folder above its `src`, or else the top one.
+fn crate_of(path: &str) -> &str {
+    let above = path.split_once("/src/").and_then(|(above, _)| above.rsplit('/').next());
+    above.or(path.split('/').next()).unwrap_or_default()
+}
+
 #[test]
 fn every_file_keeps_the_rules() {
     let sources = sources();
@@ -104,7 +114,7 @@ fn every_file_keeps_the_rules() {
     }
     assert!(broken.is_empty(), "\n{broken}");
     for name in LINE {
-        let of_crate = sources.iter().filter(|source| source.path.starts_with(&format!("{name}/")));
+        let of_crate = sources.iter().filter(|source| crate_of(&source.path) == name);
         let mut lengths: Vec<_> = of_crate.map(|source| source.text.lines().count()).collect();
         lengths.sort_unstable();
         let (count, total) = (lengths.len(), lengths.iter().sum::<usize>());
@@ -146,7 +156,7 @@ fn wrong_imports(tree: &str) -> Vec<String> {
         match (depth, place(name)) {
             ("0", Some(_)) => importer = name,
             ("0", None) if is_ours => wrong.push(format!("{name} is not in the line of crates")),
-            ("1", Some(at)) if is_ours && place(importer).is_none_or(|of| at >= of) => {
+            ("1", Some(at)) if is_ours && place(importer).is_none_or(|of| at > of) => {
                 wrong.push(format!("{importer} imports {name}"));
             }
             ("1", None) if is_ours => wrong.push(format!("{importer} imports {name}")),
@@ -175,32 +185,39 @@ fn crates_import_only_to_their_left() {
     assert_eq!(crates, LINE.into_iter().collect(), "the crates of the workspace");
     assert_eq!(wrong_imports(&tree), Vec::<String>::new());
 
-    // It sees a step to the right, one to itself, and a sixth crate.
+    // It sees a step to the right, and a foreign crate. A crate names itself to give its tests a feature.
     let bad = "0engine v0.0.0 (/r/engine)\n1net v0.0.0 (/r/net)\n1nix v0.31.0\n\n\
                0net v0.0.0 (/r/net)\n1engine v0.0.0 (/r/engine)\n1net v0.0.0 (/r/net)\n\
                1common v0.0.0 (/r/common)\n\n0common v0.0.0 (/r/common)\n";
-    let expected = [
-        "engine imports net",
-        "net imports net",
-        "net imports common",
-        "common is not in the line of crates",
-    ];
+    let expected =
+        ["engine imports net", "net imports common", "common is not in the line of crates"];
     assert_eq!(wrong_imports(bad), expected);
 }
 
 #[test]
-fn the_facade_s_store_builds_no_broker() {
-    let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
-    let out = Command::new(cargo)
-        .current_dir(root())
-        .args(["tree", "--package", "ringbolt", "--edges", "normal,build", "--prefix", "none"])
-        .args(["--offline", "--locked"])
-        .output()
-        .expect("cargo is there");
-    let tree = String::from_utf8_lossy(&out.stdout);
-    let ours =
-        tree.lines().filter(|line| line.contains(" (/")).filter_map(|it| it.split(' ').next());
-    assert_eq!(Vec::from_iter(ours), ["ringbolt", "engine"]);
+fn the_facade_builds_no_broker_unasked_and_a_release_no_simulator() {
+    let tree = |arguments: &[&str]| {
+        let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
+        let out = Command::new(cargo)
+            .current_dir(root())
+            .args(["tree", "--edges", "normal,build", "--prefix", "none", "--format", "{p} [{f}]"])
+            .args(["--offline", "--locked"])
+            .args(arguments)
+            .output()
+            .expect("cargo is there");
+        assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+        let tree = String::from_utf8_lossy(&out.stdout).into_owned();
+        Vec::from_iter(tree.lines().filter(|line| line.contains(" (/")).map(str::to_owned))
+    };
+    let crates = |features: &str| {
+        let lines = tree(&["--package", "ringbolt", "--features", features]);
+        BTreeSet::from_iter(lines.iter().filter_map(|it| Some(it.split(' ').next()?.to_owned())))
+    };
+    assert_eq!(Vec::from_iter(crates("")), ["engine", "ringbolt"]);
+    assert_eq!(Vec::from_iter(crates("wire")), ["engine", "ringbolt", "wire"]);
+    assert!(!crates("admin").contains("net") && crates("broker").contains("net"));
+    let release = tree(&["--package", "operate", "--package", "perf"]);
+    assert_eq!(release.iter().find(|line| line.contains("sim]") || line.contains("sim,")), None);
 }
 
 /// Unexpected and missing entries at the top.

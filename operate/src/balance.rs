@@ -20,7 +20,7 @@ pub mod throttle;
 pub enum BalanceError {
     /// A request failed.
     #[error(transparent)]
-    Admin(#[from] crate::admin::Error),
+    Admin(#[from] client::admin::Error),
     /// The cluster is in no state to be balanced.
     #[error("nothing is balanced while {0}")]
     Unhealthy(String),

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use net::config::BrokerConfig;
+use config::BrokerConfig;
 use serde::Serialize;
 
 pub mod bucket;

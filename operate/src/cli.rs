@@ -162,13 +162,13 @@ pub fn main() -> ExitCode {
         return ExitCode::from(*code);
     }
     output::note(format!("ringbolt: {error}"));
-    if let Some(advice) = error.downcast_ref().and_then(crate::admin::Error::advice) {
+    if let Some(advice) = error.downcast_ref().and_then(client::admin::Error::advice) {
         output::note(format!("  {advice}"));
     }
     ExitCode::FAILURE
 }
 
-fn serve(resolved: net::config::Resolved) -> Outcome {
+fn serve(resolved: ::config::Resolved) -> Outcome {
     _ = net::metrics::COMMIT.set(crate::version::COMMIT);
     let code = net::process::run(resolved, &crate::node::Operated);
     if code == ExitCode::SUCCESS { Ok(()) } else { Err(Exit(1).into()) }

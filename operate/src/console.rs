@@ -7,15 +7,15 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use client::admin::{Admin, Error, Result, Target};
+use config::admin::{CONSOLE_CLIENT_ID, Console as Mode};
 use maud::html;
 use net::api::authorizer::AUDIT_DENIED;
-use net::config::admin::{CONSOLE_CLIENT_ID, Console as Mode};
 use net::process::Node;
-use net::wire::ErrorCode;
 use security::Connector;
 use security::settings::Outbound;
+use wire::ErrorCode;
 
-use crate::admin::{Admin, Error, Result, Target};
 use crate::http::{Request, Response};
 use access::Identity;
 use view::Page;
@@ -203,11 +203,11 @@ impl Console {
                 external: None,
             });
             let connector = connector.map_err(Error::Invalid)?.into();
-            Ok(Target { connector, ..Target::of_listener(&self.node, at) })
+            Ok(Target { connector, ..crate::own_target::of_listener(&self.node, at) })
         };
         match Identity::of(config) {
             Identity::Anonymous(at) => visit(target(at, None)?, "User:ANONYMOUS"),
-            Identity::Configured => visit(Target::of_node(&self.node)?, "admin.client.config"),
+            Identity::Configured => visit(crate::own_target::of_node(&self.node)?, "admin.client.config"),
             Identity::Visitor(at) => {
                 for login in access::logins(request, &access::inbound(config, at)).unwrap_or_default() {
                     let principal = format!("User:{}", login.user);

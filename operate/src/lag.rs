@@ -8,9 +8,8 @@
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use client::admin::Admin;
 use net::process::Node;
-
-use crate::admin::Admin;
 
 mod rates;
 mod read;
@@ -59,7 +58,7 @@ fn shared() -> MutexGuard<'static, Shared> {
 pub fn history(node: &Arc<Node>, group: &str) -> Vec<Point> {
     let mut shared = running(node);
     shared.viewed = Some(Instant::now());
-    let since = crate::units::now() - SPAN_MS;
+    let since = config::units::now() - SPAN_MS;
     shared.history.of(group).into_iter().filter(|it| it.at_ms >= since).collect()
 }
 
@@ -148,7 +147,7 @@ fn sample(node: &Node) {
 }
 
 fn sample_counters(node: &Node, admin: &mut Option<Admin>, groups: &[GroupLag]) {
-    let at_ms = crate::units::now();
+    let at_ms = config::units::now();
     let traffic = read::traffic(node);
     let ends = read::ends(node, admin).unwrap_or_else(|error| {
         tracing::debug!(%error, "the rates of topics are unknown");

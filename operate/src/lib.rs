@@ -1,11 +1,10 @@
 //! # operate: see it, steer it, install it
 //!
 //! This crate is the binary `ringbolt`. It starts a node of [`net`], and adds all that an operator uses.
-//! Nothing here runs on a shard, and all steering goes through Kafka's protocol.
+//! Nothing here runs on a shard, and all steering goes through Kafka's protocol, by [`client::admin`].
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`admin`] | a typed client for any Kafka cluster, and the findings of where it hurts |
 //! | [`cli`] | the command line, a file for each command |
 //! | [`node`], [`systemd`] | the threads beside the shards, and the notices to the init system |
 //! | [`http`], [`metrics`], [`console`](mod@console), [`lag`] | the admin listener and its pages |
@@ -18,7 +17,6 @@
 //!
 //! `../package` has the unit, the container recipe and the StatefulSet.
 
-pub mod admin;
 pub mod balance;
 pub mod check;
 pub mod cli;
@@ -30,8 +28,8 @@ pub mod link;
 pub mod markdown;
 pub mod metrics;
 pub mod node;
+mod own_target;
 mod saved_offsets;
 mod schemas;
 pub mod systemd;
-pub mod units;
 pub mod version;

@@ -9,6 +9,7 @@ use std::sync::{Arc, LazyLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use client::admin::{Admin, Error, NOT_COMPARED, Result, STRANDED, Target};
 use coordinator::cluster::Topic;
 use coordinator::cluster::links::{Link, Mirror};
 use coordinator::image::Image;
@@ -16,8 +17,6 @@ use net::metrics::links::Report;
 use net::process::Node;
 use security::Connector;
 use security::allowlist::Unlisted;
-
-use crate::admin::{Admin, Error, NOT_COMPARED, Result, STRANDED, Target};
 
 mod acls;
 mod ends;
@@ -178,7 +177,7 @@ impl<'a> Session<'a> {
     fn open(node: &'a Node, name: &'a str, link: Arc<Link>) -> Result<Session<'a>> {
         let allowlist = &node.config.security.link_allowlist;
         let source = target(&link, net::mirror::allowed_connector(&link.client.0, allowlist))?;
-        let (source, local) = (Admin::new(source), Admin::new(Target::of_node(node)?));
+        let (source, local) = (Admin::new(source), Admin::new(crate::own_target::of_node(node)?));
         Ok(Session { node, name, link, source, local })
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use net::config::admin::HTTPS_LISTENER;
+use config::admin::HTTPS_LISTENER;
 use net::process::{self, Node, Stopped, Supervisor, checks};
 
 use crate::console::Console;

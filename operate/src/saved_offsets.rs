@@ -5,15 +5,16 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use client::admin;
+use client::admin::{Admin, SHARE};
 use coordinator::cluster::tiers::is_tiered;
 use engine::ids::TopicId;
 use engine::time::Timestamp;
 use futures_lite::future::block_on;
 use net::process::Node;
-use net::wire::ErrorCode;
 use tiering::offsets;
+use wire::ErrorCode;
 
-use crate::admin::{self, Admin, SHARE, Target};
 use crate::link::is_first;
 
 /// Most groups that are asked about at once.
@@ -79,9 +80,9 @@ fn connect(node: &Node, topics: &BTreeMap<String, TopicId>) -> Result<Admin, Box
         }
         Ok(admin)
     };
-    match Target::of_identity(node).map(checked) {
+    match crate::own_target::of_identity(node).map(checked) {
         Some(own) if own.is_ok() || node.config.admin.client.is_none() => own,
-        _ => checked(Target::of_node(node).map_err(|error| Unfit(error.to_string()))?),
+        _ => checked(crate::own_target::of_node(node).map_err(|error| Unfit(error.to_string()))?),
     }
 }
 
@@ -107,7 +108,7 @@ fn save(node: &Node, saved: &mut BTreeMap<TopicId, Groups>) -> Result<(), Box<dy
     if ids.is_empty() {
         return Ok(());
     }
-    let (admin, wall) = (&mut connect(node, &ids)?, Timestamp(crate::units::now()));
+    let (admin, wall) = (&mut connect(node, &ids)?, Timestamp(config::units::now()));
     // A listing leaves out the groups whose coordinator is away, so only an empty answer about one shows that it is gone.
     let mut names = BTreeSet::from_iter(saved.values().flat_map(Groups::keys).cloned());
     for listed in admin.list_groups()?.into_values() {

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Instant;
 
-use crate::admin::Record;
+use client::admin::Record;
+
 pub use registry::Registry;
 use registry::{Bundle, Format, Lookup};
 use worker::Worker;

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use net::config::BrokerConfig;
+use config::BrokerConfig;
 use sd_notify::NotifyState::{self, Ready, Status, Stopping};
 
 /// How long `systemctl start` waits for a node of a cluster. The first node cannot serve before the

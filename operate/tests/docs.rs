@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use net::config::settings::{SETTINGS, Setting};
-use net::config::{dynamic, names, trust};
+use config::settings::{SETTINGS, Setting};
+use config::{dynamic, names, trust};
 use net::limits::table::LIMITS;
-use net::wire::apis::APIS;
 use operate::markdown::{code, code_list, table};
+use wire::apis::APIS;
 
 const COMMAND: &str = "UPDATE=1 cargo test --workspace --test docs";
 

@@ -7,16 +7,16 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use client::Client;
 use engine::batch::{BatchBuilder, NewRecord};
 use engine::env::sim::{Random, Stream};
 use engine::time::Timestamp;
-use net::client::Client;
-use net::wire::fetch::{self, FetchRequest};
-use net::wire::metadata::{self, MetadataRequest};
-use net::wire::produce::{self, ProduceRequest};
-use net::wire::{ErrorCode, Records};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use wire::fetch::FetchRequest;
+use wire::metadata::MetadataRequest;
+use wire::produce::ProduceRequest;
+use wire::{ErrorCode, Records, fetch, metadata, produce};
 
 #[path = "e2e/full_disk.rs"]
 mod full_disk;
@@ -118,7 +118,7 @@ impl Drop for Broker {
 
 /// Changes a setting of a topic (`resource_type` 2) or of a broker (4).
 fn set(client: &mut Client, (resource_type, resource_name): (i8, &str), name: &str, value: &str) {
-    use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest};
+    use wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest};
     let configs = vec![ChangedEntry { name, config_operation: 0, value: Some(value) }].into();
     let resources = vec![Change { resource_type, resource_name, configs }].into();
     let response = client

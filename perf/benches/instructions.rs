@@ -20,14 +20,16 @@ use engine::ids::{
 use engine::log::{Appended, Log};
 use engine::time::{Instant, Timestamp};
 use gungraun::{library_benchmark, library_benchmark_group, main};
-use net::wire::fetch::{self, FetchRequest, FetchResponse};
-use net::wire::produce::{self, ProduceRequest, ProduceResponse};
-use net::wire::{Encoded, FRAME_LEN_BYTES, Reader, Records, RequestHeader, encode_response};
 use replication::config::ReplicationConfig;
 use replication::divergence::View;
 use replication::leader::Leader;
 use replication::messages::{FetchPart, ReplicaFetch};
 use replication::role::{Assignment, PartitionEpoch};
+use wire::fetch::{FetchRequest, FetchResponse};
+use wire::produce::{ProduceRequest, ProduceResponse};
+use wire::{
+    Encoded, FRAME_LEN_BYTES, Reader, Records, RequestHeader, encode_response, fetch, produce,
+};
 
 const NOW: Timestamp = Timestamp(1_000_000);
 const VERSION: i16 = 12;

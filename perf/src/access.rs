@@ -9,7 +9,7 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use net::config::properties;
+use config::properties;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use security::{Connector, java_options};
 use serde::{Deserialize, Serialize};

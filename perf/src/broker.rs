@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use net::client::{Client, ClientError};
-use net::wire::metadata::MetadataRequest;
+use client::{Client, ClientError};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
+use wire::metadata::MetadataRequest;
 
 use crate::access::{self, Access};
 use crate::error::{PerfError, system};

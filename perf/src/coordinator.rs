@@ -3,9 +3,9 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::client::Client;
-use net::wire::ErrorCode;
-use net::wire::find_coordinator::FindCoordinatorRequest;
+use client::Client;
+use wire::ErrorCode;
+use wire::find_coordinator::FindCoordinatorRequest;
 
 use crate::error::{PerfError, accepted};
 
@@ -17,8 +17,8 @@ pub const RETRY: Duration = Duration::from_millis(20);
 /// Address of the coordinator of `key`, which is of the kind [`GROUP`] or [`TRANSACTION`]. Waits
 /// until there is one: the first request creates its internal topic.
 ///
-/// [`GROUP`]: net::wire::find_coordinator::GROUP
-/// [`TRANSACTION`]: net::wire::find_coordinator::TRANSACTION
+/// [`GROUP`]: wire::find_coordinator::GROUP
+/// [`TRANSACTION`]: wire::find_coordinator::TRANSACTION
 pub fn find(client: &mut Client, key_type: i8, key: &str) -> Result<String, PerfError> {
     // Version 4 and those after it have a list.
     let version = client.versions().highest::<FindCoordinatorRequest<'_>>()?;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
 
-use net::config::Inputs;
+use config::Inputs;
 use net::process::{Node, Stopped, Supervisor};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -120,8 +120,7 @@ fn in_process(requests: u32, dir: &Path) -> Counts<2> {
     let text =
         format!("listeners=PLAINTEXT://127.0.0.1:{port}\nshards=1\nlog.dirs={}\n", data.display());
     let inputs = Inputs { file: Some((dir.join("counts.properties"), text)), ..Inputs::default() };
-    let resolved =
-        net::config::resolve(inputs).map_err(|error| PerfError::Broker(error.to_string()))?;
+    let resolved = config::resolve(inputs).map_err(|error| PerfError::Broker(error.to_string()))?;
     let counter = Counter(requests, None.into());
     let has_stopped = net::process::run(resolved, &counter) == ExitCode::SUCCESS;
     counter

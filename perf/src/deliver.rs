@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use net::client::Client;
-use net::wire::ErrorCode;
-use net::wire::fetch::{self, FetchRequest, FetchResponse};
+use client::Client;
 use serde::{Deserialize, Serialize};
+use wire::fetch::{FetchRequest, FetchResponse};
+use wire::{ErrorCode, fetch};
 
 use crate::broker::connect;
 use crate::error::{PerfError, accepted};

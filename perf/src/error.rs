@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use net::client::ClientError;
-use net::wire::ErrorCode;
+use client::ClientError;
+use wire::ErrorCode;
 
 /// Anything that ends a run.
 #[derive(Debug, thiserror::Error)]

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use net::client::{Answer, Client, ClientError};
-use net::wire::encode_request;
-use net::wire::fetch::{FetchRequest, FetchResponse, RequestPartition, RequestTopic};
-use net::wire::list_offsets::EARLIEST;
-use net::wire::produce::ProduceRequest;
+use client::{Answer, Client, ClientError};
+use wire::encode_request;
+use wire::fetch::{FetchRequest, FetchResponse, RequestPartition, RequestTopic};
+use wire::list_offsets::EARLIEST;
+use wire::produce::ProduceRequest;
 
 use crate::broker::{self, BrokerArgs, CLIENT_ID, Target};
 use crate::error::{PerfError, accepted, system};

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use net::wire::health::{DescribeHealthRequest, StartScrubRequest};
+use wire::health::{DescribeHealthRequest, StartScrubRequest};
 
 use crate::cluster::nodes::{BROKERS, NodeArgs, Nodes};
 use crate::cluster::view;

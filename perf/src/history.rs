@@ -1,11 +1,11 @@
-//! Checks the histories of real clients. The checker is [`net::history`]; this reads its files.
+//! Checks the histories of real clients. The checker is [`history`]; this reads its files.
 
 use std::fs;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-use net::history::{Anomaly, Fault, Gap, History};
+use history::{Anomaly, Fault, Gap, History};
 
 use crate::error::{PerfError, system};
 

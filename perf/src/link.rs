@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::wire::produce::{ProduceRequest, ProduceResponse};
+use wire::produce::{ProduceRequest, ProduceResponse};
 
 use crate::acks::kafka;
 use crate::acks::system::{System, Wanted, Ways};

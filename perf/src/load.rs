@@ -11,7 +11,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::client::{Answer, Client, ClientError};
+use client::{Answer, Client, ClientError};
 use nix::errno::Errno;
 use nix::poll::{PollFlags, ppoll};
 use serde::{Deserialize, Serialize};

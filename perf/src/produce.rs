@@ -3,13 +3,12 @@
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use net::client::Answer;
-use net::wire::encode_request;
-use net::wire::produce::{
+use client::Answer;
+use serde::{Deserialize, Serialize};
+use wire::produce::{
     ProduceRequest, ProduceResponse, RequestPartition, RequestTopic, ResponseTopic,
 };
-use net::wire::{ErrorCode, Records};
-use serde::{Deserialize, Serialize};
+use wire::{ErrorCode, Records, encode_request};
 
 use crate::broker::{self, BrokerArgs, CLIENT_ID, Target};
 use crate::deliver::{self, Delivered};
@@ -313,7 +312,7 @@ struct ProduceTake {
 impl Take for ProduceTake {
     fn take(&mut self, answer: Answer<'_>) -> Result<u64, PerfError> {
         let response: ProduceResponse<'_> =
-            answer.decode(self.version).map_err(net::client::ClientError::from)?;
+            answer.decode(self.version).map_err(client::ClientError::from)?;
         first_error(&response)?;
         Ok(self.bytes)
     }

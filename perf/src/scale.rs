@@ -6,16 +6,16 @@ use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
+use client::Client;
 use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence};
 use engine::ids::{ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
-use net::client::Client;
-use net::wire::find_coordinator::{GROUP, TRANSACTION};
-use net::wire::init_producer_id::InitProducerIdRequest;
-use net::wire::offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic};
-use net::wire::produce::{ProduceRequest, RequestPartition, RequestTopic};
-use net::wire::{ErrorCode, Records};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use wire::find_coordinator::{GROUP, TRANSACTION};
+use wire::init_producer_id::InitProducerIdRequest;
+use wire::offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic};
+use wire::produce::{ProduceRequest, RequestPartition, RequestTopic};
+use wire::{ErrorCode, Records};
 
 use crate::broker::{self, Broker, Launcher, OwnArgs};
 use crate::coordinator::{find, insist};

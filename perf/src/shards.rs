@@ -6,7 +6,7 @@
 use std::thread;
 use std::time::Duration;
 
-use net::wire::health::DescribeHealthRequest;
+use wire::health::DescribeHealthRequest;
 
 use crate::broker::{Broker, Launcher, OwnArgs};
 use crate::error::{PerfError, named};

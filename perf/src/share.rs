@@ -8,19 +8,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::client::Client;
-use net::wire::ErrorCode;
-use net::wire::describe_configs::RESOURCE_GROUP;
-use net::wire::find_coordinator::GROUP;
-use net::wire::produce::{ProduceRequest, ProduceResponse};
-use net::wire::share_fetch::{
+use client::Client;
+use wire::ErrorCode;
+use wire::describe_configs::RESOURCE_GROUP;
+use wire::find_coordinator::GROUP;
+use wire::produce::{ProduceRequest, ProduceResponse};
+use wire::share_fetch::{
     AcknowledgementBatch, CLOSE_EPOCH, RequestPartition, RequestTopic, ShareAcknowledgeRequest,
     ShareFetchRequest,
 };
-use net::wire::share_group_heartbeat::ShareGroupHeartbeatRequest;
+use wire::share_group_heartbeat::ShareGroupHeartbeatRequest;
 
 use crate::acks::system::{self, System, Wanted, Ways, warm_up};
-use crate::coordinator;
 use crate::error::{PerfError, accepted};
 use crate::latency::{Latencies, median};
 use crate::produce::{Acks, first_error, produce_request};
@@ -28,8 +27,8 @@ use crate::report::{Report, progress};
 use crate::schedule::shuffled;
 use crate::template::{VALUE_BYTES_MIN, marked_batch};
 use crate::topic::{self, Topic};
-use crate::units;
 use crate::watch::Meter;
+use crate::{coordinator, units};
 
 /// Kafka's acknowledge type for an acceptance.
 const ACCEPT: i8 = 1;
@@ -167,7 +166,7 @@ impl Subject {
         }
         coordinator::find(&mut client, GROUP, "perf-share")?;
         if args.unsynced {
-            let offsets = (net::wire::describe_configs::RESOURCE_TOPIC, "__consumer_offsets");
+            let offsets = (wire::describe_configs::RESOURCE_TOPIC, "__consumer_offsets");
             topic::configure(&mut client, offsets, "flush.messages", &i64::MAX.to_string())?;
         }
         Ok(Subject {

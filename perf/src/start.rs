@@ -4,8 +4,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::client::{Client, ClientError};
-use net::wire::produce::{ProduceRequest, ProduceResponse};
+use client::{Client, ClientError};
+use wire::produce::{ProduceRequest, ProduceResponse};
 
 use crate::broker::{self, Broker, Launcher, OwnArgs};
 use crate::error::PerfError;

@@ -5,10 +5,10 @@ use std::thread;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
-use net::wire::describe_configs::RESOURCE_TOPIC;
-use net::wire::fetch::FetchResponse;
-use net::wire::list_offsets::{EARLIEST_LOCAL, LATEST_TIERED};
+use wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
+use wire::describe_configs::RESOURCE_TOPIC;
+use wire::fetch::FetchResponse;
+use wire::list_offsets::{EARLIEST_LOCAL, LATEST_TIERED};
 
 use crate::cluster::nodes::{BROKERS, NodeArgs, Nodes};
 use crate::cluster::view;
@@ -148,7 +148,7 @@ fn evict(nodes: &Nodes, topic: &Topic) -> Result<Vec<i64>, PerfError> {
 
 /// Fetches once, and returns the bytes and the next offset.
 fn read(
-    client: &mut net::client::Client,
+    client: &mut client::Client,
     topic: &Topic,
     partition: usize,
     at: i64,

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use client::{Client, ClientError};
 use engine::ids::TopicId;
-use net::client::{Client, ClientError};
-use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
-use net::wire::create_topics::{self, CreateTopicsRequest, RequestConfig};
-use net::wire::delete_topics::{self, DeleteTopicsRequest};
-use net::wire::fetch::FetchRequest;
-use net::wire::list_offsets::{self, LATEST, ListOffsetsRequest};
-use net::wire::metadata::{self, MetadataRequest};
-use net::wire::{ErrorCode, Request};
+use wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
+use wire::create_topics::{CreateTopicsRequest, RequestConfig};
+use wire::delete_topics::DeleteTopicsRequest;
+use wire::fetch::FetchRequest;
+use wire::list_offsets::{LATEST, ListOffsetsRequest};
+use wire::metadata::MetadataRequest;
+use wire::{ErrorCode, Request, create_topics, delete_topics, list_offsets, metadata};
 
 use crate::access;
 use crate::broker::connect;
@@ -274,7 +274,7 @@ fn request_deletion(client: &mut Client, name: &str) -> Result<(), PerfError> {
 }
 
 /// One offset of each partition: `at` is a timestamp, or a special one of
-/// [`net::wire::list_offsets`].
+/// [`wire::list_offsets`].
 pub fn offsets(topic: &Topic, at: i64) -> Result<Vec<i64>, PerfError> {
     let mut offsets = vec![-1; topic.leaders.len()];
     for route in topic.routes(topic.leader_count()) {

@@ -4,19 +4,17 @@
 //! Measurements run in short turns, in random order. The coordinators' topics for transactions and
 //! offsets make the same promise as the output topics.
 
-use std::fs;
 use std::path::PathBuf;
-use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, thread};
 
-use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
-use net::wire::describe_configs::RESOURCE_TOPIC;
-use net::wire::find_coordinator::{GROUP, TRANSACTION};
+use wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
+use wire::describe_configs::RESOURCE_TOPIC;
+use wire::find_coordinator::{GROUP, TRANSACTION};
 
 use crate::acks::metrics::Source;
 use crate::acks::promise::{self, PROMISES, Promise};
 use crate::acks::system::{self, System, Wanted, Ways, warm_up};
-use crate::coordinator;
 use crate::error::{PerfError, accepted, named};
 use crate::hosts::Hosts;
 use crate::machine::{self, Noise};
@@ -26,7 +24,7 @@ use crate::report::{Report, progress};
 use crate::schedule::shuffled;
 use crate::template::VALUE_BYTES_MIN;
 use crate::topic::Topic;
-use crate::units;
+use crate::{coordinator, units};
 use copies::Plan;
 use found::{Copies, Open, Run};
 

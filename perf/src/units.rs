@@ -4,22 +4,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Parses a size in bytes: `512`, `64k`, `64KiB`, `1MiB`, `2G` (powers of 1,024) or `10MB` (powers of 1,000).
+/// Parses a size in bytes, as the command line does.
 pub fn parse_size(text: &str) -> Result<usize, String> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let number: usize = text[..digits].parse().map_err(|_| format!("{text:?} is no size"))?;
-    let unit: usize = match text[digits..].to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" | "kib" => 1 << 10,
-        "m" | "mib" => 1 << 20,
-        "g" | "gib" => 1 << 30,
-        "kb" => 1_000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        unit => return Err(format!("unknown unit {unit:?}; b, k, m and g are known")),
-    };
-    number.checked_mul(unit).ok_or("too large".to_owned())
+    config::units::parse_bytes(text).map(|bytes| bytes as usize)
 }
 
 /// How fast requests come.
@@ -84,15 +71,7 @@ pub fn size(bytes: u64) -> String {
 
 /// A count with separators: `1,234,567`.
 pub fn count(value: f64) -> String {
-    let digits = format!("{value:.0}");
-    let mut grouped = String::new();
-    for (i, digit) in digits.chars().enumerate() {
-        if i > 0 && (digits.len() - i).is_multiple_of(3) && !grouped.ends_with('-') {
-            grouped.push(',');
-        }
-        grouped.push(digit);
-    }
-    grouped
+    config::units::count(format!("{value:.0}"))
 }
 
 /// Bytes per second, in MB/s (10⁶).

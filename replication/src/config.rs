@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use crate::mutant::Mutant;
-
 /// Settings of one broker that all its partitions and fetchers share.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicationConfig {

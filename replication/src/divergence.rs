@@ -125,25 +125,21 @@ mod tests {
     fn a_leader_names_the_epoch_that_both_may_share() {
         let history = epochs(&[(1, 0), (3, 10)]);
         let (log, leadership) = (view(&history, 0, 20), start_of(6, 15));
-        let parting = |position| super::parting(&log, leadership, position, None).unwrap();
+        let parting = |position| super::parting(&log, leadership, position).unwrap();
         assert_eq!(parting(at(3, 15)), None);
         assert_eq!(parting(at(3, 16)), Some(ended(3, 15)), "beyond its end (KIP-101)");
         assert_eq!(parting(at(2, 10)), Some(ended(1, 10)), "same end, other epoch (KIP-279)");
         assert_eq!(parting(at(5, 15)), Some(ended(3, 15)), "a leadership that wrote nothing here");
         assert_eq!(parting(at(1, 4)), None);
         assert_eq!(parting(at(-1, 0)), None, "an empty log parts from none");
-        let newer = super::parting(&log, leadership, at(7, 3), None);
+        let newer = super::parting(&log, leadership, at(7, 3));
         assert_eq!(newer, Err(FetchFault::UnknownEpoch));
         let kept = epochs(&[(3, 12)]);
         let deleted = view(&kept, 12, 20);
         let range = FetchFault::OutOfRange { start: Offset::new(12), end: Offset::new(20) };
-        assert_eq!(super::parting(&deleted, leadership, at(1, 4), None), Err(range));
-        assert_eq!(
-            super::parting(&deleted, leadership, at(2, 12), None),
-            Err(range),
-            "cannot be told"
-        );
-        assert_eq!(super::parting(&deleted, leadership, at(-1, 12), None), Ok(None));
+        assert_eq!(super::parting(&deleted, leadership, at(1, 4)), Err(range));
+        assert_eq!(super::parting(&deleted, leadership, at(2, 12)), Err(range), "cannot be told");
+        assert_eq!(super::parting(&deleted, leadership, at(-1, 12)), Ok(None));
     }
 
     #[test]
@@ -175,7 +171,7 @@ mod tests {
             let log = view(&mine, 0, end as u64);
             let asked = log.position();
             let whole = view(&theirs, 0, leader.len() as u64);
-            match parting(&whole, leadership, asked, None).expect("in range") {
+            match parting(&whole, leadership, asked).expect("in range") {
                 None => return end,
                 Some(found) => {
                     let to = truncation(&log, found).value() as usize;

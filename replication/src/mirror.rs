@@ -393,7 +393,7 @@ mod tests {
         epochs.assign(LeaderEpoch(4), Offset::ZERO).unwrap();
         let end = Offset::new(10);
         let view = View { start: Offset::ZERO, end, durable_end: end, epochs: &epochs };
-        let mut copier = Copier::new(LeaderEpoch(1 << 24), None);
+        let mut copier = Copier::new(LeaderEpoch(1 << 24));
         copier.on_epoch_end(Some(EpochEnd { epoch: LeaderEpoch(4), end }), &view)?;
         let now = Timestamp(0);
         let local =

@@ -16,7 +16,6 @@ use crate::divergence::View;
 
 /// A tier as the replicas of its partition know it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TierExtent {
     /// The log start. It lies beyond `end` once records were deleted that had not been uploaded.
     pub start: Offset,

@@ -8,7 +8,7 @@
 //! | `admin` | `admin`, a typed client for any Kafka cluster, and `client` |
 //! | `broker` | `EmbeddedBroker`, a broker for tests |
 //!
-//! Without a feature, no part of the broker is built.
+//! Only the feature `broker` builds the broker.
 //!
 //! ```
 //! let dir = tempfile::tempdir()?;
@@ -37,18 +37,18 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+#[cfg(feature = "client")]
+pub use client;
+#[cfg(feature = "admin")]
+pub use client::admin;
 pub use engine::config::LogConfig;
 pub use engine::env::real::RealEnv;
 pub use engine::store::{IoMode, OwnedRecord, StoreLog, Usage};
 pub use engine::{Store, StoreError, StoreOptions, batch, ids, run, time};
 #[cfg(feature = "broker")]
 pub use net::EmbeddedBroker;
-#[cfg(feature = "client")]
-pub use net::client;
 #[cfg(feature = "wire")]
-pub use net::wire;
-#[cfg(feature = "admin")]
-pub use operate::admin;
+pub use wire;
 
 /// The log below a [`StoreLog`]: batches without a copy, retention, compaction and truncation.
 pub mod log {

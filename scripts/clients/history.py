@@ -1,4 +1,4 @@
-"""Records a client's operations, for `perf history` to check. net/src/history.rs describes the format."""
+"""Records a client's operations, for `perf history` to check. perf/history/src/lib.rs describes the format."""
 
 import json
 import threading

@@ -60,7 +60,6 @@ fn resources(outbound: &Outbound) -> Vec<Resource<'_>> {
 
 /// The files, addresses and credentials that a node's operator has opened to links. By default there are none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Allowlist {
     /// Each entry with its setting.
     entries: BTreeSet<(&'static str, String)>,
@@ -122,7 +121,6 @@ impl Allowlist {
 
 /// The entries that an [`Allowlist`] lacks. Its text names the lines to add.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Unlisted {
     /// The entries by their setting.
     missing: BTreeMap<&'static str, BTreeSet<String>>,

@@ -23,7 +23,6 @@ const ABORTED_BYTES: usize = 16;
 
 /// Decided batches, from a log or from an object.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Block {
     /// Whole batches in each.
     pub slices: Vec<Slice>,

@@ -28,7 +28,6 @@ const TIMERS: usize = 4;
 
 /// One request.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Operation {
     /// Stores these bytes under a key.
     Put(String, Slice),
@@ -62,7 +61,6 @@ impl Operation {
 
 /// The result of a request. Fields that it has nothing for are empty.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Answer {
     /// The bytes of a get.
     pub bytes: Vec<u8>,
@@ -74,7 +72,6 @@ pub struct Answer {
 
 /// The kind of a [`Fault`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Cause {
     /// The keys are wrong, or lack a permission.
     Denied,
@@ -150,7 +147,6 @@ impl Cause {
 /// Why a request has failed. It never has a URL, because that holds a signature.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-#[non_exhaustive]
 pub struct Fault {
     /// Its kind.
     pub cause: Cause,
@@ -182,7 +178,6 @@ pub trait Bucket: fmt::Debug + Send + Sync {
 
 /// The place of a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 #[expect(clippy::large_enum_variant, reason = "a broker has one")]
 pub enum Location {
     /// A server with S3's protocol.

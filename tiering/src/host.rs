@@ -54,7 +54,6 @@ pub trait Host {
 
 /// The offsets of a replica at one time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Standing {
     /// Its leader epoch, if it leads.
     pub leads: Option<LeaderEpoch>,

@@ -18,7 +18,6 @@ use engine::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
 /// The top directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Area {
     /// Seals.
     Seals,

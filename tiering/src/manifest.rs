@@ -14,7 +14,6 @@ const MAGIC: &[u8; 4] = b"RBtm";
 
 /// A manifest, or one of its pages.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Manifest {
     /// Oldest first. The first may begin with deleted objects. A page has none.
     pub pages: Vec<Page>,
@@ -24,7 +23,6 @@ pub struct Manifest {
 
 /// The summary of a page.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Page {
     /// Its key.
     pub key: String,
@@ -38,7 +36,6 @@ pub struct Page {
 
 /// An object with records.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Object {
     /// Its key.
     pub key: String,
@@ -52,7 +49,6 @@ pub struct Object {
 
 /// The index entry of a [block](crate::block).
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BlockEntry {
     /// The offset behind its last batch.
     pub end: u64,

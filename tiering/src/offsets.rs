@@ -13,7 +13,6 @@ const MAGIC: &[u8; 4] = b"RBto";
 
 /// The offsets of one topic. It is a stored layout: no field ever changes.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Saved {
     /// When they were read, in ms.
     pub saved_ms: i64,

@@ -109,7 +109,6 @@ pub struct Settings {
 
 /// The sizes of one shard's objects and buffers, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Sizes {
     /// The least that a get reads.
     pub block: usize,

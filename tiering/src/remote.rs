@@ -12,12 +12,11 @@ use engine::ids::TopicId;
 use engine::mutants::is_active;
 use engine::time::Instant;
 
-use crate::Wait;
 use crate::bucket::{Answer, Bucket, Cause, Fault, Operation};
 use crate::claims::{Claim, Claimed};
 use crate::keys::Keys;
-use crate::presence;
 use crate::tasks::try_all;
+use crate::{Wait, presence};
 
 mod faults;
 mod retry;
@@ -35,7 +34,6 @@ pub type Clock<'a> = &'a dyn Fn() -> Instant;
 
 /// The bucket of a broker. All its threads share this.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Remote {
     bucket: Option<Arc<dyn Bucket>>,
     /// The names of its cluster's objects.
@@ -72,7 +70,6 @@ pub enum Access {
 
 /// The bytes of some partitions' leaders, by tier.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Figures {
     /// On their disks.
     pub local_bytes: u64,

@@ -24,7 +24,6 @@ const MAGIC: &[u8; 4] = b"RBts";
 
 /// The content of a seal. It is a stored layout: no field ever changes.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Seal {
     /// The topic's name.
     pub name: String,
@@ -108,7 +107,6 @@ impl Seal {
 
 /// A topic in a bucket.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Stored {
     /// The id of its cluster, as keys have it.
     pub cluster: String,

@@ -4,6 +4,12 @@
 /// there is no such topic, and never will be.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
+/// Name of the topic that stores groups (Kafka's `Topic.GROUP_METADATA_TOPIC_NAME`).
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// Name of the topic that stores transactions (Kafka's `Topic.TRANSACTION_STATE_TOPIC_NAME`).
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+
 /// Refuses an invalid topic name, in Kafka's words. The message quotes only the start of an
 /// overlong name, because a response may repeat it for each partition.
 pub fn check_topic_name(name: &str) -> Result<(), String> {
@@ -31,7 +37,7 @@ pub fn check_topic_name(name: &str) -> Result<(), String> {
 
 /// Whether brokers store client state in this topic (Kafka's `Topic.isInternal`).
 pub fn is_internal(topic: &str) -> bool {
-    matches!(topic, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+    matches!(topic, OFFSETS_TOPIC | TRANSACTIONS_TOPIC | "__share_group_state")
 }
 
 #[cfg(test)]

@@ -24,7 +24,6 @@ pub(crate) fn is_on(overrides: &Overrides, name: &str) -> bool {
 
 /// One bug of tiered storage. A test switches it on with [`engine::mutants::with`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum TierMutant {
     /// Records are uploaded up to the high watermark, whether their transaction has ended or not.
     UploadsUndecided,
@@ -76,7 +75,6 @@ pub const READ_ONLY: &str = "remote.log.storage.read.only";
 
 /// The tier of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Tier {
     /// Rises with each commit, also beyond the versions of an earlier tier of this partition.
     pub version: Offset,
@@ -118,7 +116,6 @@ impl Tier {
 
 /// One change of [`Tiers`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TierRecord {
     /// A partition's entry is new, or has changed.
     Set {

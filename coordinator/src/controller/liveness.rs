@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::ids::{BrokerEpoch, BrokerId, Offset};
-use engine::mutants::{active, is_active};
+use engine::mutants::is_active;
 use engine::time::{Instant, Timestamp};
 
 use super::change::{Candidates, Election, Target};
@@ -200,7 +200,7 @@ impl Soft {
         let clocks = clocks.map(|clock| clock.now(seen.at.now)).chain(own);
         let is_recent = self.left.is_some_and(|left| seen.at.now.since(left) < AWAY_MAX);
         let registered = seen.hard.brokers().count() + usize::from(own.is_some());
-        match active() {
+        match engine::mutants::active() {
             Some(Mutant::FurthestClockCounts) => clocks.max(),
             _ => agreed(clocks.collect(), if is_recent { registered } else { 0 }),
         }

@@ -81,7 +81,6 @@ impl Mutant {
 
 /// One bug in the ways in which a cluster heals itself. A test switches one on with [`engine::mutants::with`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum HealingMutant {
     /// A stalled or full directory keeps its partitions.
     StalledLeaderStays,

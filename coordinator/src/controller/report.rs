@@ -15,7 +15,6 @@ const VERSION: u32 = 1;
 
 /// The progress of a log directory, from the best to the worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum DirState {
     /// It completes writes.
     #[default]
@@ -32,7 +31,6 @@ pub enum DirState {
 
 /// A log directory that is not healthy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DirReport {
     /// Its state.
     pub state: DirState,
@@ -42,7 +40,6 @@ pub struct DirReport {
 
 /// The offsets and the last leader epochs of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LogEnd {
     /// Its first offset.
     pub start: Offset,
@@ -54,7 +51,6 @@ pub struct LogEnd {
 
 /// A replica of a partition without a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LogReport {
     /// The leader epoch in which the partition has no leader.
     pub leader_epoch: LeaderEpoch,
@@ -68,7 +64,6 @@ pub struct LogReport {
 
 /// The report of one heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Report {
     /// The broker.
     pub broker: BrokerId,

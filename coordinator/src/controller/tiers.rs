@@ -23,7 +23,6 @@ const DEFAULT_POLICY: &str = "log.cleanup.policy";
 
 /// A change of tiers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TierChange {
     /// A leader replaces its partition's entry. The start never falls.
     Commit {

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use super::consumer::ConsumerConfig;
-use super::mutant::Mutant;
 use super::share::ShareConfig;
 use super::streams::StreamsConfig;
-use crate::runtime;
 
 /// Kafka's names in brackets; the defaults are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]

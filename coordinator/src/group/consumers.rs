@@ -165,7 +165,7 @@ pub(super) fn take_up(
         Some(Mutant::OwnTimesForgotten) => seen.config.consumer.times.usual,
         _ => seen.config.consumer.times.unknown(),
     };
-    life.take_up(group, &seen.config.consumer, &times, seen.at.now);
+    life.take_up(group, &times, seen.at.now);
     soft.watch(name.clone(), life);
 }
 
@@ -289,7 +289,7 @@ fn upgrade(
     let (mut life, mut effects) = (consumer::Soft::default(), Effects::default());
     let careful = !is_active(Mutant::WaitersForgotten);
     if careful {
-        life.take_up(&group, &seen.config.consumer, &inputs.times, seen.at.now);
+        life.take_up(&group, &inputs.times, seen.at.now);
     }
     let replied = heartbeat(name, Some(&group), &mut life, inputs, beat, &mut effects)?;
     let bytes: usize = records.iter().chain(&effects.records).map(consumer::Record::bytes).sum();

@@ -45,7 +45,6 @@ pub const NAME_BYTES_MAX: usize = 512;
 
 /// The work on one partition number of a subtopology's source topics.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Task {
     /// The subtopology's id.
     pub subtopology: Arc<str>,
@@ -74,7 +73,6 @@ pub fn by_subtopology<'t>(tasks: impl IntoIterator<Item = &'t Task>) -> Vec<(&'t
 
 /// A member's tasks by role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Tasks {
     /// It processes their records.
     pub active: BTreeSet<Task>,
@@ -84,7 +82,6 @@ pub struct Tasks {
 
 /// A deliberate bug, for tests that prove that they detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Mutant {
     /// A task that is being revoked counts as released.
     RevokingIsReleased,
@@ -111,7 +108,6 @@ impl Mutant {
 
 /// The stored state of a streams group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamsGroup {
     /// Its epochs.
     pub epochs: Epochs,
@@ -167,7 +163,6 @@ struct Report {
 
 /// A request about one streams group.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Request {
     /// The group.
     pub group: String,
@@ -182,7 +177,6 @@ pub struct Request {
 
 /// A response, of the same kind as its [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Reply {
     /// To a heartbeat.
     Heartbeat(Box<heartbeat::HeartbeatReply>),
@@ -192,7 +186,6 @@ pub enum Reply {
 
 /// Why a streams group refuses a request. The names are Kafka's errors.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Fault {
     /// INVALID_REQUEST.
     #[error("{0}")]

@@ -23,7 +23,6 @@ const RUNNING_FOR: Duration = Duration::from_secs(6);
 
 /// A group in one cluster.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Side<K> {
     /// Its offsets in the link's topics, by partition.
     pub offsets: BTreeMap<K, GroupOffset>,
@@ -40,7 +39,6 @@ impl<K> Side<K> {
 
 /// The result of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum GroupState {
     /// It has consumers at the source.
     Active,
@@ -66,7 +64,6 @@ impl GroupState {
 
 /// A state with its details.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Comparison {
     /// The state.
     pub state: GroupState,
@@ -128,7 +125,7 @@ impl<K: Ord + Clone + Display> Tracker<K> {
                 continue;
             }
             let last_copied = at.filter(|at| past.is_copy(*at));
-            let copy = end(id).and_then(|end| offset_to_copy(there, here, last_copied, end, None));
+            let copy = end(id).and_then(|end| offset_to_copy(there, here, last_copied, end));
             // A new leader's high watermark may be behind for a moment.
             let Some(copy) = copy.filter(|it| at <= Some(it.offset) || at > Some(there.offset))
             else {

@@ -11,7 +11,6 @@ pub enum Mutant {
 
 /// One bug in the copying of groups. A test switches it on with [`engine::mutants::with`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum GroupMutant {
     /// A group that once had members here takes no more offsets.
     HistoryEndsCopying,

@@ -18,7 +18,6 @@ use crate::records::snapshot;
 
 /// Why a controller's directory cannot begin a quorum.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SurvivorError {
     /// Its files cannot be used.
     #[error(transparent)]

@@ -285,7 +285,7 @@ mod tests {
         let found = node.run(async {
             let dir = Path::new("/m");
             env.create_dir(dir).await.unwrap();
-            let snapshots = Snapshots::new(&env, dir, None);
+            let snapshots = Snapshots::new(&env, dir);
             let meta = SnapshotMeta { last_log_id: Some(log_id(3, 9)), ..SnapshotMeta::default() };
             let mut bytes = encode(&meta, b"in another way");
             bytes[8] += 1;

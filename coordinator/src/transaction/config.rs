@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-use super::mutant::Mutant;
-use crate::runtime;
-
 /// Kafka's names in brackets; the defaults are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionConfig {

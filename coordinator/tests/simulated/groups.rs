@@ -58,12 +58,12 @@ fn catch(members: Members, mutant: consumer::Mutant) {
 
 #[test]
 fn consumer_mutants_are_caught() {
-    consumer::Mutant::ALL.into_iter().for_each(|mutant| catch(Members::Consumer));
+    consumer::Mutant::ALL.into_iter().for_each(|mutant| catch(Members::Consumer, mutant));
 }
 
 #[test]
 fn mixed_mutants_are_caught() {
-    consumer::Mutant::MIGRATION.into_iter().for_each(|mutant| catch(Members::Mixed));
+    consumer::Mutant::MIGRATION.into_iter().for_each(|mutant| catch(Members::Mixed, mutant));
 }
 
 #[test]

@@ -39,7 +39,7 @@ struct World {
 impl World {
     /// Returns how often a task has moved.
     fn run(seed: u64) -> usize {
-        let (random, mut config) = (kit::random(seed), GroupConfig::default());
+        let (random, config) = (kit::random(seed), GroupConfig::default());
         let mut f = Fixture::new(config, &["t", "r", "c"].map(|name| (name, PARTITIONS)));
         f.settings.standbys = random.index(3);
         f.settings.assignment_interval = Duration::from_millis(random.pick(&[0, 1_000]));

@@ -30,7 +30,7 @@ use super::holes::Holes;
 use super::index_file::{SCAN_BYTES_MAX, Scans};
 use super::start_marker::{marked_start, remove_markers};
 use super::swap::finish_swaps;
-use super::{Bounds, CheckpointState, Inner, Log, Mutant, Shared, State, WritePath};
+use super::{CheckpointState, Inner, Log, Mutant, Shared, State, WritePath};
 use crate::batch::Batch;
 use crate::checkpoint::{Checkpoint, SLOTS, Slots};
 use crate::config::LogConfig;
@@ -123,7 +123,6 @@ pub struct Recovered {
 struct Scan<'a, E: Env> {
     env: &'a E,
     dir: &'a Path,
-    bounds: Bounds,
     scans: &'a Scans,
     journal: &'a Journal<E>,
     config: &'a LogConfig,
@@ -294,14 +293,7 @@ impl<E: Env> Log<E> {
         }
         let known = (epochs, producers);
         let compaction = (holes, cleaned.min(end));
-        let state = State::opened(
-            config.clone(),
-            (start, end),
-            segments,
-            known,
-            compaction,
-            &shared.bounds,
-        );
+        let state = State::opened(config.clone(), (start, end), segments, known, compaction);
         let state = State { damage, ..state };
         let log = Log::assemble(env, (dir, identity), shared, state, (checkpoint, committed));
         Ok((log, recovered))
@@ -356,7 +348,6 @@ impl<'a, E: Env> Scan<'a, E> {
         Scan {
             env,
             dir,
-            bounds: shared.bounds,
             scans: &shared.scans,
             journal: shared.journal().expect("the store has started"),
             config,

@@ -188,7 +188,7 @@ impl<E: Env> Log<E> {
             compaction: log.compaction,
             ages: log.ages,
             counters: log.counters,
-            ..State::opened(config, offsets, segments, known, holes, &shared.bounds)
+            ..State::opened(config, offsets, segments, known, holes)
         };
         let place = (log.dir.as_path(), log.identity);
         Log::assemble(env, place, shared, state, (log.checkpoint, log.committed))

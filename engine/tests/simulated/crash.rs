@@ -18,7 +18,6 @@ use std::path::Path;
 
 use engine::env::Env;
 use engine::env::sim::{Cut, End, Random, Side, Stream, seeds};
-use engine::log::Mutant;
 use engine::log::recovery::cases::Case;
 
 use promise::{Invariant, Kept, broken, ensure};

@@ -10,7 +10,6 @@ use engine::env::sim::{Cut, End, Fault, OpKind, Side, Sim, SimEnv, seeds};
 use engine::env::{Env, Queue};
 use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 use engine::log::{Bounds, Log, Shared};
-use engine::mutants;
 use engine::store::StoreMutant;
 use engine::wait::Watch;
 

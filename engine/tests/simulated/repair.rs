@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use engine::Store;
 use engine::batch::{self, BatchBuilder, NewRecord};
 use engine::config::{EngineLimits, LogConfig};
 use engine::env::Env;
@@ -12,7 +13,6 @@ use engine::ids::{LeaderEpoch, Offset};
 use engine::log::repair::{ReplicaCopy, Replicas, Unserved};
 use engine::log::{Cleaner, Limit, Log, ReadError};
 use engine::store::StoreMutant;
-use engine::{Store, mutants};
 
 use super::races::eagerly_compacted;
 

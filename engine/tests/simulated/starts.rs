@@ -4,13 +4,13 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use engine::Store;
 use engine::env::sim::{Cut, End, Side, Sim, SimEnv, Speed, seeds};
 use engine::env::{Env, Queue};
 use engine::ids::Offset;
 use engine::log::Log;
 use engine::store::StoreMutant;
 use engine::wait::Watch;
-use engine::{Store, mutants};
 
 use crate::write_behind::append;
 

@@ -8,30 +8,26 @@ use engine::batch::{BatchBuilder, Codec, NewRecord, Producer, Sequence};
 use engine::env::sim::{End, Fault, OpKind};
 use engine::ids::{ProducerEpoch, ProducerId, TopicId};
 use engine::time::Timestamp;
-use net::wire::alter_configs::*;
-use net::wire::api_versions::*;
-use net::wire::apis::APIS;
-use net::wire::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
-use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
-use net::wire::describe_configs::*;
-use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use net::wire::describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
-use net::wire::describe_topic_partitions::{
+use wire::alter_configs::*;
+use wire::api_versions::*;
+use wire::apis::APIS;
+use wire::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
+use wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+use wire::describe_configs::*;
+use wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use wire::describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
+use wire::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, RequestCursor,
 };
-use net::wire::find_coordinator::{
-    FindCoordinatorRequest, FindCoordinatorResponse, SHARE, TRANSACTION,
-};
-use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use net::wire::list_offsets::{self, ListOffsetsRequest, ListOffsetsResponse};
-use net::wire::metadata::{MetadataRequest, MetadataResponse};
-use net::wire::offset_for_leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-};
-use net::wire::produce::{ProduceRequest, ProduceResponse};
-use net::wire::{
+use wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse, SHARE, TRANSACTION};
+use wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use wire::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+use wire::metadata::{MetadataRequest, MetadataResponse};
+use wire::offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use wire::produce::{ProduceRequest, ProduceResponse};
+use wire::{
     Array, ErrorCode, Records, create_partitions, create_topics, delete_records, delete_topics,
-    describe_log_dirs, describe_producers, describe_topic_partitions, metadata,
+    describe_log_dirs, describe_producers, describe_topic_partitions, list_offsets, metadata,
     offset_for_leader_epoch, produce,
 };
 
@@ -517,7 +513,7 @@ fn replacing_a_configuration_and_what_is_refused() {
     on_brokers(&[], async |client| {
         let on = client.connect().await;
         create(&on, "t", 1, &[("flush.ms", Some("50"))]).await;
-        let entry = |name, value| net::wire::alter_configs::Entry { name, value: Some(value) };
+        let entry = |name, value| wire::alter_configs::Entry { name, value: Some(value) };
         let some = [entry("retention.ms", "9")];
         let of = |resource_type, resource_name| Replacement {
             resource_type,
@@ -801,7 +797,7 @@ fn any_version_of_api_versions_is_answered() {
         for version in [6, 99, i16::MAX, -1, i16::MIN] {
             let answer = on.exchange(&frame(18, version, true, &[])).await.expect("an answer");
             let (_, response) =
-                net::wire::decode_response::<ApiVersionsResponse<'_>>(&answer, 0).unwrap();
+                wire::decode_response::<ApiVersionsResponse<'_>>(&answer, 0).unwrap();
             assert_eq!(response.error_code, ErrorCode::UnsupportedVersion);
             assert_eq!(response.api_keys.len(), APIS.len());
         }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use engine::env::sim::Random;
 use futures_lite::future;
-use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic};
-use net::wire::metadata::{self, MetadataRequest, MetadataResponse};
-use net::wire::{ErrorCode, FRAME_LEN_BYTES, Version};
+use wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic};
+use wire::metadata::{MetadataRequest, MetadataResponse};
+use wire::{ErrorCode, FRAME_LEN_BYTES, Version, metadata};
 
 use crate::broker::{Broker, Client};
 use crate::entries::{CLIENT_ID, Entry, REQUESTS};
@@ -28,7 +28,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1_000);
 fn any(random: &Random) -> (&'static Entry, i16, Vec<u8>) {
     // If the only broker is unregistered, no other can lead its partitions.
     let served = |entry: &&Entry| {
-        entry.key < net::wire::apis::PRIVATE_KEY_MIN && entry.name != "UnregisterBrokerRequest"
+        entry.key < wire::apis::PRIVATE_KEY_MIN && entry.name != "UnregisterBrokerRequest"
     };
     let served: Vec<&'static Entry> = REQUESTS.iter().filter(served).collect();
     let entry = served[below(random, served.len())];

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use engine::batch::{BatchBuilder, NewRecord};
 use engine::time::Timestamp;
-use net::wire::delete_records::{self, DeleteRecordsRequest};
-use net::wire::list_offsets::{self, ListOffsetsRequest, ListOffsetsResponse};
+use wire::delete_records::DeleteRecordsRequest;
+use wire::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+use wire::{delete_records, list_offsets};
 
 use crate::broker::{Broker, Client, Connection};
 use crate::costly::create;

@@ -9,18 +9,18 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
+use config::{Inputs, Resolved, resolve};
 use coordinator::cluster::ClusterId;
 use engine::env::sim::{End, Fault, Node, Sim, SimEnv};
 use engine::env::{Env, Open};
 use engine::wait::Watch;
 use net::broker::options::Options;
 use net::broker::storage::log_dirs::{LogDir, LogDirs};
-use net::config::{Inputs, Resolved, resolve};
 use net::env::sim::SimNet;
 use net::env::{NetEnv, Stream};
 use net::metrics::Metrics;
-use net::wire::{FRAME_LEN_BYTES, Message, Request, decode_response, encode_request};
 use security::Security;
+use wire::{FRAME_LEN_BYTES, Message, Request, decode_response, encode_request};
 
 use crate::sim_cluster::machine::start_shards;
 

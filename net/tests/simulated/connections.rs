@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use engine::batch::{BatchBuilder, NewRecord};
 use futures_lite::future;
-use net::wire::api_versions::ApiVersionsRequest;
-use net::wire::encode_request;
+use wire::api_versions::ApiVersionsRequest;
+use wire::encode_request;
 
 use crate::broker::{Broker, Client, Connection};
 use crate::costly::create;

@@ -7,38 +7,38 @@ use std::time::Duration;
 
 use engine::env::sim::End;
 use engine::ids::TopicId;
-use net::wire::alter_configs::{
+use wire::alter_configs::{
     Change, ChangedEntry, DELETE, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     SET,
 };
-use net::wire::consumer_group_describe::{
+use wire::consumer_group_describe::{
     CLASSIC, CONSUMER, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
 };
-use net::wire::consumer_group_heartbeat::{
+use wire::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
-use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic};
-use net::wire::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
-use net::wire::delete_topics::DeleteTopicsRequest;
-use net::wire::describe_configs::{
+use wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic};
+use wire::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
+use wire::delete_topics::DeleteTopicsRequest;
+use wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse, RESOURCE_GROUP, RequestResource,
     SOURCE_DEFAULT, SOURCE_GROUP, SOURCE_STATIC_BROKER, TYPE_INT,
 };
-use net::wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse, GROUP};
-use net::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use net::wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
-use net::wire::list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse};
-use net::wire::list_groups::{ListGroupsRequest, ListGroupsResponse};
-use net::wire::offset_commit::{
+use wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse, GROUP};
+use wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
+use wire::list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+use wire::list_groups::{ListGroupsRequest, ListGroupsResponse};
+use wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
 };
-use net::wire::offset_fetch::{
+use wire::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
 };
-use net::wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
-use net::wire::update_features::{FeatureUpdate, UpdateFeaturesRequest, UpdateFeaturesResponse};
-use net::wire::{Array, ErrorCode};
+use wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use wire::update_features::{FeatureUpdate, UpdateFeaturesRequest, UpdateFeaturesResponse};
+use wire::{Array, ErrorCode};
 
 use crate::broker::{Broker, Client, Connection};
 

@@ -5,34 +5,34 @@ use std::time::Duration;
 
 use engine::batch::{Batch, BatchBuilder, Codec, NewRecord};
 use engine::time::Timestamp;
-use net::wire::alter_configs::{
+use wire::alter_configs::{
     Change, ChangedEntry, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, SET,
 };
-use net::wire::create_topics::{
+use wire::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic as NewTopic,
 };
-use net::wire::delegation_tokens::{
+use wire::delegation_tokens::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse,
 };
-use net::wire::delete_groups::DeleteGroupsRequest;
-use net::wire::delete_records::{self, DeleteRecordsRequest};
-use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
-use net::wire::describe_configs::{
+use wire::delete_groups::DeleteGroupsRequest;
+use wire::delete_records::DeleteRecordsRequest;
+use wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+use wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse, RESOURCE_TOPIC, RequestResource,
 };
-use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use net::wire::describe_topic_partitions::DescribeTopicPartitionsRequest;
-use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use net::wire::fetch::{self, FetchRequest, FetchResponse};
-use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use net::wire::list_groups::ListGroupsRequest;
-use net::wire::metadata::MetadataRequest;
-use net::wire::offset_commit::{
+use wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use wire::describe_topic_partitions::DescribeTopicPartitionsRequest;
+use wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use wire::fetch::{FetchRequest, FetchResponse};
+use wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use wire::list_groups::ListGroupsRequest;
+use wire::metadata::MetadataRequest;
+use wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use net::wire::produce::{self, ProduceRequest};
-use net::wire::{ErrorCode, Records, encode_request};
+use wire::produce::ProduceRequest;
+use wire::{ErrorCode, Records, delete_records, encode_request, fetch, produce};
 
 use crate::broker::{Broker, Connection};
 use crate::consumer_groups::find;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use engine::batch::{BatchBuilder, NewRecord};
 use engine::env::sim::{Fault, OpKind};
-use net::wire::ErrorCode;
-use net::wire::metadata::{MetadataRequest, MetadataResponse};
+use wire::ErrorCode;
+use wire::metadata::{MetadataRequest, MetadataResponse};
 
 use crate::broker::Broker;
 use crate::costly::create_named;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use net::wire::find_coordinator::FindCoordinatorRequest;
-use net::wire::metadata::{self, MetadataRequest};
-use net::wire::offset_commit::{
+use wire::find_coordinator::FindCoordinatorRequest;
+use wire::metadata::MetadataRequest;
+use wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
-use net::wire::produce::ProduceRequest;
-use net::wire::{FRAME_LEN_BYTES, Request, apis, encode_request, lossy};
+use wire::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
+use wire::produce::ProduceRequest;
+use wire::{FRAME_LEN_BYTES, Request, apis, encode_request, lossy, metadata};
 
 use crate::broker::Broker;
 use crate::entries::REQUESTS;

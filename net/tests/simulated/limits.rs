@@ -7,12 +7,10 @@ use engine::env::sim::End;
 use engine::ids::{ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
 use futures_lite::future;
-use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use net::wire::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
-};
-use net::wire::produce::{self, ProduceRequest, ProduceResponse};
-use net::wire::{ErrorCode, Records};
+use wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use wire::offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse};
+use wire::produce::{ProduceRequest, ProduceResponse};
+use wire::{ErrorCode, Records, produce};
 
 use crate::broker::{Broker, Client, Connection};
 use crate::consumer_groups::find;

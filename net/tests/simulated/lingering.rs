@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use engine::batch::{BatchBuilder, NewRecord};
 use engine::time::Timestamp;
-use net::wire::delete_records::{self, DeleteRecordsRequest, DeleteRecordsResponse};
-use net::wire::list_offsets::{self, ListOffsetsRequest, ListOffsetsResponse};
-use net::wire::produce::{self, ProduceRequest};
-use net::wire::{ErrorCode, Records};
+use wire::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
+use wire::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+use wire::produce::ProduceRequest;
+use wire::{ErrorCode, Records, delete_records, list_offsets, produce};
 
 use crate::broker::{Broker, Connection};
 use crate::costly::create;

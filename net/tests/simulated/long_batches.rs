@@ -2,9 +2,9 @@
 
 use engine::batch::{BatchBuilder, IN_TURN_RECORDS_MAX, NewRecord};
 use engine::time::Timestamp;
-use net::wire::create_topics::{CreateTopicsRequest, RequestTopic as NewTopic};
-use net::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
-use net::wire::{ErrorCode, Records, decode_response, encode_request};
+use wire::create_topics::{CreateTopicsRequest, RequestTopic as NewTopic};
+use wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
+use wire::{ErrorCode, Records, decode_response, encode_request};
 
 use crate::broker::Broker;
 

@@ -6,14 +6,14 @@ use coordinator::cluster::acl::Operation;
 use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence};
 use engine::env::sim::End;
 use engine::ids::{ProducerEpoch, ProducerId};
-use net::wire::alter_acls::{AclCreation, CreateAclsRequest};
-use net::wire::find_coordinator::FindCoordinatorRequest;
-use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use net::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
-use net::wire::txn_offset_commit::{
+use wire::alter_acls::{AclCreation, CreateAclsRequest};
+use wire::find_coordinator::FindCoordinatorRequest;
+use wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
+use wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
 };
-use net::wire::{ErrorCode, Records};
+use wire::{ErrorCode, Records};
 
 use crate::broker::{Broker, Client, Connection};
 use crate::costly::create;

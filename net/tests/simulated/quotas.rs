@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use engine::batch::{BatchBuilder, NewRecord};
-use net::wire::client_quotas::{AlterClientQuotasRequest, Alteration, EntityPart, QuotaOp};
-use net::wire::message::Float;
+use wire::client_quotas::{AlterClientQuotasRequest, Alteration, EntityPart, QuotaOp};
+use wire::message::Float;
 
 use crate::broker::{Broker, Client, Connection};
 use crate::costly::create;

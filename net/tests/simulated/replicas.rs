@@ -14,11 +14,11 @@ use engine::log::Log;
 use futures_lite::future;
 use net::env::sim::SimNet;
 use net::replica::VERSION;
-use net::wire::ErrorCode;
-use net::wire::describe_producers::{self, DescribeProducersRequest, DescribeProducersResponse};
-use net::wire::fetch::{FetchRequest, FetchResponse, ReplicaState, RequestPartition, RequestTopic};
-use net::wire::produce::{LeaderIdAndEpoch, NodeEndpoint, ProduceResponse};
 use replication::Partition;
+use wire::describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
+use wire::fetch::{FetchRequest, FetchResponse, ReplicaState, RequestPartition, RequestTopic};
+use wire::produce::{LeaderIdAndEpoch, NodeEndpoint, ProduceResponse};
+use wire::{ErrorCode, describe_producers};
 
 #[path = "replicas/copies.rs"]
 mod copies;

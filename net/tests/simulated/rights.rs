@@ -5,22 +5,20 @@ use std::time::Duration;
 
 use coordinator::cluster::acl::Operation;
 use futures_lite::future;
-use net::wire::ErrorCode;
-use net::wire::alter_acls::{AclCreation, AclFilter, CreateAclsRequest, DeleteAclsRequest};
-use net::wire::create_topics::{
-    CreateTopicsRequest, CreateTopicsResponse, RequestTopic as NewTopic,
-};
-use net::wire::describe_acls::DescribeAclsResponse;
-use net::wire::find_coordinator::FindCoordinatorRequest;
-use net::wire::metadata::{self, MetadataRequest};
-use net::wire::offset_commit::{
+use wire::alter_acls::{AclCreation, AclFilter, CreateAclsRequest, DeleteAclsRequest};
+use wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic as NewTopic};
+use wire::describe_acls::DescribeAclsResponse;
+use wire::find_coordinator::FindCoordinatorRequest;
+use wire::metadata::MetadataRequest;
+use wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use net::wire::offset_delete::{
+use wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
     OffsetDeleteResponse,
 };
-use net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic, OffsetFetchResponse};
+use wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic, OffsetFetchResponse};
+use wire::{ErrorCode, metadata};
 
 use crate::broker::{Broker, Client, Connection};
 

@@ -11,11 +11,11 @@ use engine::ids::{ProducerEpoch, ProducerId};
 use engine::log::TransferMutant;
 use engine::time::Instant;
 use futures_lite::future::zip;
-use net::wire::end_txn::{EndTxnRequest, EndTxnResponse};
-use net::wire::find_coordinator::FindCoordinatorRequest;
-use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use net::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
-use net::wire::{ErrorCode, Records, fetch};
+use wire::end_txn::{EndTxnRequest, EndTxnResponse};
+use wire::find_coordinator::FindCoordinatorRequest;
+use wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
+use wire::{ErrorCode, Records, fetch};
 
 use crate::broker::{Broker, Client, Connection};
 use crate::consumer_groups::{beat, find, joining, living};

@@ -45,13 +45,12 @@ fn is_core(path: &str) -> bool {
         "engine/src/mutants/log.rs",
         "engine/src/log/recovery/cases.rs",
     ];
-    const NET: [&str; 1] = ["wire"];
     const NET_FILES: [&str; 5] = [
         "net/src/transport/inbox.rs",
         "net/src/broker/errors.rs",
         "net/src/broker/admission/fetch_session.rs",
         "net/src/transport/frame.rs",
-        "net/src/config/topic.rs",
+        "net/config/src/topic.rs",
     ];
     let driven = ["runtime", "journal", "metadata", "quorum"];
     let is_inside = path.starts_with("replication/src/")
@@ -59,7 +58,7 @@ fn is_core(path: &str) -> bool {
         || path.starts_with("coordinator/src/") && !is_of(path, "coordinator/src/", &driven);
     is_inside
         || is_of(path, "engine/src/", &ENGINE)
-        || is_of(path, "net/src/", &NET)
+        || path.starts_with("net/wire/src/")
         || path.starts_with("engine/src/env/sim/disk/")
         || path.starts_with("engine/src/iosched/")
         || ENGINE_FILES.contains(&path)
@@ -163,14 +162,10 @@ fn unexplained_todos(source: &Source) -> Vec<usize> {
 }
 
 /// The rooms of `net`; each imports only those before it.
-const ROOMS: [&str; 18] = [
-    "wire",
+const ROOMS: [&str; 14] = [
     "env",
-    "config",
     "limits",
     "metrics",
-    "client",
-    "history",
     "transport",
     "broker",
     "replica",
@@ -212,7 +207,7 @@ pub const RULES: &[Rule] = &[
         find: imports_from_above,
         bad: &[
             ("net/src/broker/shard.rs", "use crate::api::produce;"),
-            ("net/src/wire.rs", "use crate::{env, server};"),
+            ("net/src/limits.rs", "use crate::{env, server};"),
             ("net/src/attic.rs", "fn f() {}"),
         ],
         good: &[("net/src/api/fetch.rs", "/// See [`crate::server`].\nuse crate::broker::read;")],
@@ -225,7 +220,7 @@ pub const RULES: &[Rule] = &[
             ("replication/src/leader.rs", "pub async fn lead() {}"),
             ("coordinator/src/controller/topics.rs", "let x = f()\n    .await;"),
             ("engine/src/journal/frame.rs", "let f = async move { 1 };"),
-            ("net/src/wire/reader.rs", "x.await"),
+            ("net/wire/src/reader.rs", "x.await"),
         ],
         good: &[
             ("replication/src/leader.rs", "/// Not async.\nfn lead() { \"async\"; }"),
@@ -318,7 +313,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         name: "net does file IO for the process itself only",
         applies: |path| {
-            let for_the_process = ["process", "config", "main"];
+            let for_the_process = ["process", "main"];
             path.starts_with("net/src/") && !is_of(path, "net/src/", &for_the_process)
         },
         find: |source| {
@@ -337,7 +332,7 @@ pub const RULES: &[Rule] = &[
         ],
         good: &[
             ("net/src/process/checks/data_dir.rs", "use std::fs::File;"),
-            ("net/src/config/properties.rs", "std::fs::read(path)"),
+            ("net/config/src/properties.rs", "std::fs::read(path)"),
             ("net/src/broker/partitions.rs", "env.open(path, Open::Read)"),
         ],
     },

@@ -10,11 +10,10 @@ use crate::counting::{self, counted};
 use crate::entries::{self, Entry, REQUESTS, RESPONSES};
 use crate::frames::{self, below, seeded};
 use engine::env::sim::Random;
-use net::wire::DecodeErrorKind::{BadNull, CountTooLarge, Truncated};
-use net::wire::apis;
-use net::wire::metadata::MetadataRequest;
-use net::wire::produce::ProduceRequest;
-use net::wire::{DecodeError, Reader, Records};
+use wire::DecodeErrorKind::{BadNull, CountTooLarge, Truncated};
+use wire::metadata::MetadataRequest;
+use wire::produce::ProduceRequest;
+use wire::{DecodeError, Reader, Records, apis};
 
 #[global_allocator]
 static ALLOCATOR: counting::Counting = counting::Counting;

@@ -2,7 +2,7 @@
 //! codec under test, so a frame that both codecs agree on was not made by either.
 
 use engine::env::sim::{Random, Stream};
-use net::wire::{Shape, Version};
+use wire::{Shape, Version};
 
 /// The test values of a seed.
 pub fn seeded(seed: u64) -> Random {

@@ -18,8 +18,7 @@ use crate::frames::{self, seeded};
 use engine::env::sim::Random;
 use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message};
-use net::wire::apis;
-use net::wire::{FRAME_LEN_BYTES, HeaderError, Reader, RequestHeader};
+use wire::{FRAME_LEN_BYTES, HeaderError, Reader, RequestHeader, apis};
 
 /// Frames per message and version.
 const ROUNDS: usize = 60;
@@ -326,16 +325,24 @@ fn frame_of(entry: &Entry, version: i16, random: &Random) -> Vec<u8> {
 mod newer {
     use std::borrow::Cow;
 
-    use net::wire::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
-    use net::wire::delete_groups::{self, DeleteGroupsRequest, DeleteGroupsResponse};
-    use net::wire::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
-    use net::wire::fetch::{self, FetchRequest};
-    use net::wire::list_offsets::{self, ListOffsetsRequest, ListOffsetsResponse};
-    use net::wire::offset_commit::{self, OffsetCommitRequest};
-    use net::wire::offset_fetch::{self, OffsetFetchRequest};
-    use net::wire::txn_offset_commit::{self, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-    use net::wire::write_txn_markers::{self, WriteTxnMarkersRequest};
-    use net::wire::{ErrorCode, Message, Writer};
+    use wire::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+    use wire::delete_groups;
+    use wire::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
+    use wire::describe_log_dirs;
+    use wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+    use wire::fetch;
+    use wire::fetch::FetchRequest;
+    use wire::list_offsets;
+    use wire::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+    use wire::offset_commit;
+    use wire::offset_commit::OffsetCommitRequest;
+    use wire::offset_fetch;
+    use wire::offset_fetch::OffsetFetchRequest;
+    use wire::txn_offset_commit;
+    use wire::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+    use wire::write_txn_markers;
+    use wire::write_txn_markers::WriteTxnMarkersRequest;
+    use wire::{ErrorCode, Message, Writer};
 
     fn hex(text: &str) -> Vec<u8> {
         let digit = |c: u8| (c as char).to_digit(16).expect("a hexadecimal digit") as u8;
@@ -351,7 +358,7 @@ mod newer {
         let mut writer = Writer::default();
         message.write(&mut writer, version);
         assert_eq!(writer.bytes, bytes);
-        let mut reader = net::wire::Reader::new(bytes);
+        let mut reader = wire::Reader::new(bytes);
         assert_eq!(M::read(&mut reader, version).as_ref(), Ok(message));
         assert_eq!(reader.finish(), Ok(()));
     }
@@ -621,7 +628,7 @@ mod newer {
         // The previous version has no error message.
         let version = DeleteGroupsResponse::version(2).expect("a version that is spoken");
         let mut writer = Writer::default();
-        net::wire::Field::write(&response, &mut writer, version);
+        wire::Field::write(&response, &mut writer, version);
         assert_eq!(writer.bytes, hex("0000000503026700000003686800440000"));
     }
 
@@ -681,8 +688,8 @@ mod newer {
             let plain = fetch::RequestPartition { durable_end: -1, ..partition.clone() };
             let version = FetchRequest::version(version).expect("a version that is spoken");
             let (mut with, mut without) = (Writer::default(), Writer::default());
-            net::wire::Field::write(&partition, &mut with, version);
-            net::wire::Field::write(&plain, &mut without, version);
+            wire::Field::write(&partition, &mut with, version);
+            wire::Field::write(&plain, &mut without, version);
             let common = without.bytes.strip_suffix(&[0]).expect("no tagged field");
             assert_eq!(with.bytes, [common, &hex(tagged)].concat());
         }
@@ -691,8 +698,8 @@ mod newer {
             [fetch::RequestTopic { partitions: vec![partition].into(), ..Default::default() }];
         let request = FetchRequest { topics: (&topics).into(), ..Default::default() };
         let frame = request.encode(11, 1, None).into_bytes();
-        let mut reader = net::wire::Reader::new(&frame[net::wire::FRAME_LEN_BYTES..]);
-        net::wire::RequestHeader::decode(&mut reader).expect("valid");
+        let mut reader = wire::Reader::new(&frame[wire::FRAME_LEN_BYTES..]);
+        wire::RequestHeader::decode(&mut reader).expect("valid");
         let read = FetchRequest::decode(&mut reader, 11).expect("valid");
         let partition = read.topics.first().and_then(|topic| topic.partitions.first());
         assert_eq!(partition.map(|p| p.durable_end), Some(-1));

@@ -7,15 +7,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use net::config::admin::{BalanceConfig, BalanceMode};
+use client::admin::Admin;
+use config::admin::{BalanceConfig, BalanceMode};
+use config::units;
 use net::process::Node;
 
 use super::layout::FillMax;
 use super::observe::{self, Sample};
 use super::plan::{Move, Plan};
 use super::{BalanceError, execute, throttle};
-use crate::admin::{Admin, Target};
-use crate::units;
 
 /// Time between two looks at the settings.
 const TICK: Duration = Duration::from_secs(1);
@@ -65,7 +65,7 @@ fn round(
     config: &BalanceConfig,
     sample: &mut Option<Sample>,
 ) -> Result<(), BalanceError> {
-    let admin = &mut Admin::new(Target::of_node(node)?);
+    let admin = &mut Admin::new(crate::own_target::of_node(node)?);
     let (mut layout, earlier) = (observe::layout(admin)?, sample.take());
     layout.fill_max = FillMax(config.fill_percent_max);
     if config.mode == BalanceMode::On {

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
+use client::admin::{Admin, Alter, Resource, Result, all};
 use coordinator::cluster::CORDONED;
-use net::wire::ErrorCode;
+use wire::ErrorCode;
 
 use super::layout::{Layout, Partition};
 use super::plan::Plan;
-use crate::admin::{Admin, Alter, Resource, Result, all};
 
 /// A voter keeps up if the leader has heard of it within these milliseconds …
 const SILENCE_MS: i64 = 2_000;

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use net::config::admin::BalanceConfig;
-use net::wire::ErrorCode;
+use client::admin;
+use client::admin::{Admin, Election, Error};
+use config::admin::BalanceConfig;
+use config::units;
+use wire::ErrorCode;
 
 use super::layout::{Layout, Partition, Replica};
 use super::plan::{Move, Plan};
 use super::{BalanceError, observe, throttle};
-use crate::admin::{self, Admin, Election, Error};
-use crate::units;
 
 /// Most partitions in a wave that only changes leaders.
 pub const ELECTIONS_MAX: usize = 200;

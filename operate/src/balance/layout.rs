@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use net::config::admin::BalanceConfig;
-
-use crate::admin::TopicPartition;
+use client::admin::TopicPartition;
+use config::admin::BalanceConfig;
 
 /// No move fills a disk beyond this, in percent of its volume (`balance.fill.percent.max`, `--fill-max`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

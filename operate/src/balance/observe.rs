@@ -2,8 +2,9 @@
 
 use std::time::Instant;
 
+use client::admin::{Admin, Each, Error, LogDir, OffsetSpec, Result, TopicPartition};
+
 use super::layout::{Broker, Disk, Layout, Partition, Replica};
-use crate::admin::{Admin, Each, Error, LogDir, OffsetSpec, Result, TopicPartition};
 
 /// The cluster now, without loads. A broker that does not respond counts as down.
 pub fn layout(admin: &mut Admin) -> Result<Layout> {

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use client::admin::{Admin, Alter, Resource, Result, only};
 use coordinator::cluster::DRAINED_ORDERS;
 use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
-use net::wire::ErrorCode;
 use serde::{Deserialize, Serialize};
+use wire::ErrorCode;
 
 use super::layout::{Layout, Partition};
 use super::plan::Plan;
-use crate::admin::{Admin, Alter, Resource, Result, only};
 
 /// Most bytes of the JSON in one setting: a hundred times what 32 KB of real orders expand to.
 const TEXT_BYTES_MAX: u64 = 32 << 20;

@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use net::config::dynamic::{FOLLOWER_RATE, LEADER_RATE};
-use net::wire::ErrorCode;
+use client::admin::{Admin, Alter, Config, Error, Resource, Result, all};
+use config::dynamic::{FOLLOWER_RATE, LEADER_RATE};
+use wire::ErrorCode;
 
 use super::layout::Layout;
 use super::plan::Move;
-use crate::admin::{Admin, Alter, Config, Error, Resource, Result, all};
 
 const RATES: [&str; 3] =
     [LEADER_RATE, FOLLOWER_RATE, "replica.alter.log.dirs.io.max.bytes.per.second"];

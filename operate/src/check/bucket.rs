@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use net::config::tiering::BucketConfig;
+use config::tiering::BucketConfig;
 use tiering::bucket::{Cause, Fault, Location, exercise};
 
 use super::{Finding, Level, Section};

@@ -1,6 +1,6 @@
 //! Reads the key stores and trust stores of a node's listeners, as its start would.
 
-use net::config::BrokerConfig;
+use config::BrokerConfig;
 
 use super::{Finding, Level, Section};
 

@@ -7,8 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use config::BrokerConfig;
 use engine::env::real::Runtime;
-use net::config::BrokerConfig;
 use net::process::{addresses, checks};
 use nix::sys::statvfs::statvfs;
 

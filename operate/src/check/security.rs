@@ -12,8 +12,8 @@ use security::settings::{ExternalLogin, Inbound, Outbound};
 use security::tls::{ClientAuth, TlsSettings};
 use security::{Principal, Security, Settings};
 
-use net::config::admin::{Console, HTTPS_LISTENER};
-use net::config::{BrokerConfig, Resolved, Source, trust};
+use config::admin::{Console, HTTPS_LISTENER};
+use config::{BrokerConfig, Resolved, Source, trust};
 
 use crate::console::access::{self, Identity};
 
@@ -34,8 +34,8 @@ pub struct Report {
 pub fn run(resolved: &Resolved, now: i64) -> Report {
     let (config, mut report) = (&resolved.config, Report::default());
     let (settings, cluster) = (&config.security, config.cluster.as_ref());
-    let control = net::config::listeners::of_controller(config);
-    let hosts = net::config::listeners::advertised_hosts(config);
+    let control = config::listeners::of_controller(config);
+    let hosts = config::listeners::advertised_hosts(config);
     for listener in config.listeners.iter().chain(&control) {
         let (name, host, port) = (&listener.name, &listener.host, listener.port);
         let inbound = settings.listeners.get(name).cloned().unwrap_or_default();
@@ -341,7 +341,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use net::config::{Inputs, resolve};
+    use config::{Inputs, resolve};
 
     #[test]
     fn a_sound_node_has_no_danger_and_each_flaw_is_named() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use net::config::{Problem, Review};
+use config::{Problem, Review};
 
 use super::{Finding, Level, Section};
 

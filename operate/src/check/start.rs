@@ -1,6 +1,6 @@
 //! Finds settings that are valid, but keep a node from starting on this machine.
 
-use net::config::BrokerConfig;
+use config::BrokerConfig;
 use net::process::checks::is_written_by_kafka;
 
 use super::probes::Dir;

@@ -1,7 +1,7 @@
 //! The checks of the kernel, the clock, the limits and swap.
 
+use config::BrokerConfig;
 use engine::env::real::Runtime;
-use net::config::BrokerConfig;
 
 use super::{Finding, Level, Machine, Probes};
 

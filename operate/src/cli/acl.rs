@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use client::admin::acls::{ANY, Rule, name};
+use client::admin::{Admin, acls};
+use config::units::plural;
 use coordinator::cluster::acl::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
-use net::wire::alter_acls::AclFilter;
 use serde_json::{Value, json};
+use wire::alter_acls::AclFilter;
 
 use super::output::{Confirm, list, progress, table};
 use super::{Connection, Outcome};
-use crate::admin::Admin;
-use crate::admin::acls::{self, ANY, Rule, name};
-use crate::units::plural;
 
 /// The pattern type that matches every rule that applies to a name.
 const MATCH: i8 = 2;

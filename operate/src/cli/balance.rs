@@ -2,17 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use net::config::admin::BalanceConfig;
+use client::admin::Admin;
+use config::admin::BalanceConfig;
+use config::units;
 use serde_json::{Value, json};
 
 use super::output::{self, Confirm, Format};
 use super::{Connection, Outcome};
-use crate::admin::Admin;
 use crate::balance::layout::{FillMax, Layout, Partition};
 use crate::balance::observe::{self, Sample};
 use crate::balance::plan::{Move, Plan};
 use crate::balance::{BalanceError, execute, throttle};
-use crate::units;
 
 /// Moves that a plan lists for people.
 const MOVES_SHOWN: usize = 20;

@@ -7,19 +7,20 @@ use std::ops::Range;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use ::config::units;
+use ::config::units::{bytes, count, duration, plural};
+use client::admin::{Admin, FetchOptions, OffsetSpec, Resource, TopicPartition, check, only};
+use client::{Receiver, Sender, admin};
 use engine::batch::{BatchBuilder, NewRecord};
 use engine::time::Timestamp;
 use hdrhistogram::Histogram;
 use indicatif::ProgressBar;
-use net::client::{Receiver, Sender};
-use net::wire::Records;
-use net::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
 use serde_json::{Value, json};
+use wire::Records;
+use wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
 
 use super::output::{note, or_dash, progress, table};
 use super::{Connection, Outcome, config, steer, topic};
-use crate::admin::{self, Admin, FetchOptions, OffsetSpec, Resource, TopicPartition, check, only};
-use crate::units::{self, bytes, count, duration, plural};
 
 /// Most bytes of values in a request, and so in a record.
 const REQUEST_BYTES_MAX: u64 = 512 << 10;

@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use net::config::BrokerConfig;
+use client::admin::Admin;
+use config::{BrokerConfig, units};
 
 use super::output::{self, progress};
 use super::settings::Flags;
 use super::{Connection, Outcome};
-use crate::admin::Admin;
-use crate::{units, version};
+use crate::version;
 use secrets::Secrets;
 
 mod secrets;

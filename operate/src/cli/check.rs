@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io::IsTerminal;
 use std::path::Path;
 
-use net::config::ConfigError;
+use config::ConfigError;
 
 use super::output::{self, Format};
 use super::settings::{Flags, INSTALLED};
@@ -39,7 +39,7 @@ impl Line {
         let (text, dangers) = match &self.subject {
             None => machine(&self)?,
             Some(Subject::Security(flags)) => {
-                let report = security::run(&flags.of_any_node()?, crate::units::now() / 1000);
+                let report = security::run(&flags.of_any_node()?, config::units::now() / 1000);
                 (report.text, report.dangers)
             }
         };

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use client::admin::{Admin, Leftover};
+use config::units::{count, plural, time};
 use serde_json::json;
 
 use super::output::{Confirm, DRY_RUN, list, or_dash, printable, progress, table};
 use super::{Connection, Outcome};
-use crate::admin::{Admin, Leftover};
-use crate::units::{count, plural, time};
 
 /// How long a broker may take. A clean-up that was cut short goes on when it is repeated.
 const PATIENCE: Duration = Duration::from_secs(3_600);

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use net::wire::health::FINDINGS_MAX;
+use client::admin::{Admin, Error, Examination, LostRecords, UnusedCopy};
+use config::units::{bytes, count, plural};
 use serde::Serialize;
 use serde_json::{Value, json};
+use wire::health::FINDINGS_MAX;
 
 use super::output::{Confirm, DRY_RUN, note, progress, table};
 use super::{Connection, Exit, Outcome};
-use crate::admin::{Admin, Error, Examination, LostRecords, UnusedCopy};
-use crate::units::{bytes, count, plural};
 
 /// How long a broker may take to delete its copies.
 const PATIENCE: Duration = Duration::from_secs(600);

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use net::config::Resolved;
+use client::admin::{Config, Resource};
+use config::{Resolved, units};
 use net::limits::sizing::Sizing;
 use net::process;
 
 use super::output::{self, Confirm, progress, table};
 use super::{Connection, Outcome, settings};
-use crate::admin::{Config, Resource};
-use crate::units;
 
 mod change;
 

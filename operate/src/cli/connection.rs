@@ -4,12 +4,12 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use client::admin::{Admin, Target};
+use config::units;
 use serde::Serialize;
 
 use super::Outcome;
 use super::output::{self, Format};
-use crate::admin::{Admin, Target};
-use crate::units;
 
 /// The variables that count where the command line does not say otherwise.
 const ADDRESSES_VARIABLE: &str = "RINGBOLT_BOOTSTRAP_SERVER";

@@ -5,14 +5,14 @@ use std::io::{self, IsTerminal as _};
 use std::os::fd::AsFd as _;
 use std::time::{Duration, Instant};
 
+use client::admin::{Admin, Error, FetchOptions, OffsetSpec, Record, TopicPartition, only};
+use config::units;
 use indicatif::ProgressBar;
-use net::wire::ErrorCode;
+use wire::ErrorCode;
 
 use super::decoding::{SchemaFlags, Schemas};
 use super::output::{self, Format};
 use super::{Connection, Outcome, records, topic};
-use crate::admin::{Admin, Error, FetchOptions, OffsetSpec, Record, TopicPartition, only};
-use crate::units;
 
 mod group;
 mod membership;

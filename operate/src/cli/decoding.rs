@@ -3,12 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
+use client::admin::{Record, TopicPartition};
+use config::units::plural;
 use serde_json::json;
 
 use super::{Connection, Outcome, output, records};
-use crate::admin::{Record, TopicPartition};
 use crate::schemas::{Decoded, Decoder, Decoding, Registry, Undecoded};
-use crate::units::plural;
 
 /// Most different reasons that are printed.
 const REASONS_MAX: usize = 20;

@@ -2,17 +2,17 @@
 
 use std::time::{Duration, Instant};
 
+use client::admin::Admin;
+use config::units;
 use serde_json::json;
 
 use super::balance::{Pace, as_json, as_text, tell};
 use super::{Connection, Outcome, output};
-use crate::admin::Admin;
 use crate::balance::drain::{self, Blocker};
 use crate::balance::layout::Layout;
 use crate::balance::orders::Orders;
 use crate::balance::plan::Plan;
 use crate::balance::{BalanceError, execute, throttle};
-use crate::units;
 
 /// Blockers that are listed for people.
 const BLOCKERS_SHOWN: usize = 5;

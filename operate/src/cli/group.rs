@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use net::wire::ErrorCode;
+use client::admin::{Admin, Error, Group, OffsetSpec, ResetTo, SHARE, STREAMS, only};
+use config::units;
+use config::units::{count, plural};
 use serde_json::json;
+use wire::ErrorCode;
 
 use super::output::{Confirm, DRY_RUN, brief, list, note, or_dash, printable, progress, table};
 use super::{Connection, Exit, Outcome, share_group, topic};
-use crate::admin::{Admin, Error, Group, OffsetSpec, ResetTo, SHARE, STREAMS, only};
-use crate::units::{self, count, plural};
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Line {

@@ -3,18 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use client::admin;
+use client::admin::{Admin, LinkStatus, Loss, OffsetSpec, Target, TopicPartition, read_settings};
+use config::{properties, units};
 use coordinator::cluster::access::Hidden;
 use coordinator::cluster::links::{Link, MirrorState};
 use coordinator::controller::Transition;
-use net::config::properties;
 use serde_json::json;
 
 use super::output::{Confirm, note, progress};
 use super::{Connection, Outcome};
-use crate::admin::{
-    self, Admin, LinkStatus, Loss, OffsetSpec, Target, TopicPartition, read_settings,
-};
-use crate::{link, units};
+use crate::link;
 
 mod check;
 mod status;

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 
+use config::units;
+use config::units::plural;
 use engine::ids::TopicId;
 use serde_json::{Value, json};
 
@@ -12,7 +14,6 @@ use super::{Connection, Exit, Outcome};
 use crate::inspect::directory::{self, Replica, Shutdown};
 use crate::inspect::names;
 use crate::inspect::scan::{Bounds, Event, Finding, Kind, scan};
-use crate::units::{self, plural};
 
 mod dump;
 

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::os::fd::AsFd as _;
 
+use ::config::units;
+use client::admin::{Expiry, Producer, Resource};
 use engine::batch::{Codec, NewRecord};
 use engine::time::Timestamp;
 use nix::poll::{PollFd, PollFlags, poll};
@@ -13,8 +15,6 @@ use serde_json::json;
 use super::output::{self, Format};
 use super::records::{Bytes, Input, unescape};
 use super::{Connection, Outcome, config, topic};
-use crate::admin::{Expiry, Producer, Resource};
-use crate::units;
 
 /// Longest line of input, in bytes.
 const LINE_BYTES_MAX: usize = 64 << 20;

@@ -3,18 +3,18 @@
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
+use client::admin::{START_CONTROLLERS, To, check, majority_responds};
 use security::Connector;
 use serde_json::json;
 
 use super::settings::Flags;
 use super::{Connection, Exit, Outcome, output};
-use crate::admin::{START_CONTROLLERS, To, check, majority_responds};
-use net::client::{Client, ClientError};
-use net::wire::ErrorCode;
-use net::wire::describe_quorum::{
+use client::{Client, ClientError};
+use wire::ErrorCode;
+use wire::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, RequestPartition, RequestTopic,
 };
-use net::wire::quorum_change::{NewVoter, QuorumChangeRequest};
+use wire::quorum_change::{NewVoter, QuorumChangeRequest};
 
 mod rebuild;
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use net::wire::client_quotas::{AlterClientQuotasRequest, Alteration, EntityPart, QuotaOp};
-use net::wire::message::Float;
+use client::admin::principals::DEFAULT_ENTITY;
+use client::admin::{To, check, principals};
 use serde_json::json;
+use wire::client_quotas::{AlterClientQuotasRequest, Alteration, EntityPart, QuotaOp};
+use wire::message::Float;
 
 use super::output::{list, progress, table};
 use super::{Connection, Outcome, config};
-use crate::admin::principals::{self, DEFAULT_ENTITY};
-use crate::admin::{To, check};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Each broker applies a quota by itself. Rates are per second.

@@ -1,10 +1,9 @@
 //! Records as text: by a template like kcat's, or as JSON that loses no byte.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use client::admin::{Record, TopicPartition};
+use config::units;
 use serde::{Deserialize, Serialize, Serializer};
-
-use crate::admin::{Record, TopicPartition};
-use crate::units;
 
 /// The help on templates.
 pub(super) const PLACEHOLDERS: &str = r"Placeholders of -f:

@@ -3,14 +3,15 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use client::admin::{Admin, Cluster, DirProgress, Each, Error, Healing};
+use config::units;
+use config::units::{bytes, count, plural};
 use indicatif::ProgressBar;
-use net::wire::ErrorCode;
 use serde_json::json;
+use wire::ErrorCode;
 
 use super::output::{self, list, table};
 use super::{Connection, Outcome};
-use crate::admin::{Admin, Cluster, DirProgress, Each, Error, Healing};
-use crate::units::{self, bytes, count, plural};
 
 /// The pause between two looks at the brokers.
 const PAUSE: Duration = Duration::from_millis(250);

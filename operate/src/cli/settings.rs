@@ -4,12 +4,12 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use net::config::properties::escape;
-use net::config::settings::SETTINGS;
-use net::config::{Inputs, Resolved, Source, log, resolve, trust, variable_name};
+use client::admin::read_settings;
+use config::properties::escape;
+use config::settings::SETTINGS;
+use config::{Inputs, Resolved, Source, log, resolve, trust, variable_name};
 
 use super::Outcome;
-use crate::admin::read_settings;
 
 /// The defaults of `--dev`. On loopback, the console is on by itself.
 const DEV: [(&str, &str); 3] = [
@@ -240,7 +240,7 @@ mod tests {
     use super::*;
     use crate::cli::{Command, Line};
     use clap::Parser as _;
-    use net::config::BrokerConfig;
+    use config::BrokerConfig;
 
     fn run(arguments: &[&str], variables: &[(&str, &str)]) -> Outcome<Resolved> {
         let line = Line::try_parse_from(["ringbolt"].iter().chain(arguments))?;
@@ -280,7 +280,7 @@ mod tests {
         assert_eq!((default.listeners[0].port, default.advertised[0].port), (19092, 443));
         assert_eq!(default.advertised[0].host, "kafka.example");
         assert_eq!(default.data_dir, PathBuf::from("/x"));
-        assert_eq!(default.shards.map(|n| n.get()), Some(3));
+        assert_eq!(net::process::shards::count(&default), 3);
         assert_eq!(default.node_id.0, 7);
     }
 

@@ -1,12 +1,12 @@
 //! `ringbolt group describe` for a share group.
 
+use client::admin::{Admin, Group, only};
+use config::units::{count, plural};
 use serde_json::json;
 
 use super::group::{members_table, total};
 use super::output::{or_dash, printable, progress, table};
 use super::{Connection, Outcome};
-use crate::admin::{Admin, Group, only};
-use crate::units::{count, plural};
 
 const COLUMNS_MEAN: &str = "START is the oldest unfinished record, and LAG counts the unfinished ones. \
                             Members hold those IN-FLIGHT.";

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use client::admin::{
+    Each, Error, Finding, Healing, Severity, Snapshot, TierBytes, fails_check, health_with,
+    slower_than, unexamined,
+};
+use config::units::{bytes, count, duration, plural};
 use serde_json::{Value, json};
 
 use super::output::{list, or_dash, progress, table};
 use super::{Connection, Exit, Outcome};
-use crate::admin::{
-    Each, Error, Finding, Healing, Severity, Snapshot, TierBytes, fails_check, health_with,
-    slower_than, unexamined,
-};
-use crate::units::{bytes, count, duration, plural};
 
 /// Most findings in the output for people.
 const FINDINGS_MAX: usize = 20;

@@ -2,16 +2,16 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
+use client::admin::{Admin, Election, Feature, To, Topic, all, check};
+use config::units::plural;
 use coordinator::cluster::features::{DEFAULTS_VERSION, METADATA_VERSION};
-use net::wire::ErrorCode;
-use net::wire::unregister_broker::UnregisterBrokerRequest;
-use net::wire::update_features::{FeatureUpdate, UpdateFeaturesRequest};
 use serde_json::json;
+use wire::ErrorCode;
+use wire::unregister_broker::UnregisterBrokerRequest;
+use wire::update_features::{FeatureUpdate, UpdateFeaturesRequest};
 
 use super::output::{Confirm, DRY_RUN, progress, table};
 use super::{Connection, Exit, Outcome, topic};
-use crate::admin::{Admin, Election, Feature, To, Topic, all, check};
-use crate::units::plural;
 
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum Verb {

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 
-use net::wire::ErrorCode;
+use ::config::units;
+use ::config::units::{count, plural};
+use client::admin;
+use client::admin::{Admin, NewTopic, OffsetSpec, Topic, TopicPartition, all};
 use serde_json::json;
+use wire::ErrorCode;
 
 use super::output::{Confirm, DRY_RUN, list, progress, table};
 use super::{Connection, Outcome, config};
-use crate::admin::{self, Admin, NewTopic, OffsetSpec, Topic, TopicPartition, all};
-use crate::units::{self, count, plural};
 
 mod alter;
 mod restore;

@@ -1,11 +1,11 @@
 //! `ringbolt transaction`: the open transactions, and their abort.
 
+use client::admin::{Admin, ONGOING, OpenTransaction, Transaction, UNFINISHED, all};
+use config::units::{count, time};
 use serde_json::json;
 
 use super::output::{Confirm, list, note, or_dash, printable, progress, table};
 use super::{Connection, Exit, Outcome, topic};
-use crate::admin::{Admin, ONGOING, OpenTransaction, Transaction, UNFINISHED, all};
-use crate::units::{count, time};
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Line {

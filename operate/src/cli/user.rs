@@ -2,14 +2,15 @@
 
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
-use net::wire::scram_credentials::{AlterUserScramCredentialsRequest, Deletion, Upsertion};
+use client::admin;
+use client::admin::principals::credentials;
+use client::admin::{Admin, To, check, principals};
 use security::scram::{Credential, Hash, ITERATIONS_MAX, ITERATIONS_MIN};
 use serde_json::json;
+use wire::scram_credentials::{AlterUserScramCredentialsRequest, Deletion, Upsertion};
 
 use super::output::{Confirm, list, progress, table};
 use super::{Connection, Outcome};
-use crate::admin::principals::{self, credentials};
-use crate::admin::{self, Admin, To, check};
 
 /// Longest password, in bytes.
 const PASSWORD_BYTES_MAX: usize = 4096;

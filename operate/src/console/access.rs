@@ -5,8 +5,8 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use net::config::BrokerConfig;
-use net::config::admin::Console as Mode;
+use config::BrokerConfig;
+use config::admin::Console as Mode;
 use security::sasl::Mechanism;
 use security::settings::{Inbound, Login};
 use security::tls::ClientAuth;
@@ -98,7 +98,7 @@ pub(super) fn is_same_origin(request: &Request) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use net::config::{Inputs, resolve};
+    use config::{Inputs, resolve};
 
     use super::*;
 

@@ -2,12 +2,15 @@
 
 use std::cmp::Reverse;
 
+use client::admin::{
+    Each, Error, Healing, LogDir, Result, Snapshot, USED_PERCENT_MAX, health_with,
+};
+use config::units;
+
 use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, link, table};
 use super::{Visit, charts, overview};
-use crate::admin::{Each, Error, Healing, LogDir, Result, Snapshot, USED_PERCENT_MAX, health_with};
-use crate::units;
 
 pub(super) fn list(visit: &mut Visit<'_>) -> Result<Page> {
     let snapshot = visit.admin.snapshot(None)?;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use config::units;
 use engine::histogram::{BUCKETS, below_micros};
 use maud::{Markup, html};
-
-use crate::units;
 
 /// The first and last power of ten on a histogram's axis, in microseconds.
 const DECADES: (f64, f64) = (1.0, 6.0);

@@ -5,15 +5,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use client::admin::{Admin, Target};
+use config::units::plural;
 use coordinator::cluster::features::TIER_VERSION;
 use maud::{Markup, html};
 use net::process::Node;
 
 use super::{TIMEOUT, charts};
-use crate::admin::{Admin, Target};
 use crate::cli::output::list;
 use crate::lag::SPAN_MS;
-use crate::units::plural;
 
 /// The time between two samples.
 const STEP: Duration = Duration::from_secs(5);
@@ -79,7 +79,7 @@ fn read(
 
 fn ask(node: &Node, kept: &mut Option<Admin>, broker: i32) -> Option<[u64; 2]> {
     if kept.is_none() {
-        let target = Target { timeout: TIMEOUT, ..Target::of_node(node).ok()? };
+        let target = Target { timeout: TIMEOUT, ..crate::own_target::of_node(node).ok()? };
         *kept = Some(Admin::new(Target { client_id: "ringbolt-console".into(), ..target }));
     }
     let admin = kept.as_mut()?;

@@ -1,11 +1,12 @@
 //! The settings of a broker or a topic, with their sources. Those that somebody has set come first.
 //! Those of a topic can be changed.
 
+use client::admin::{Alter, Config, Error, Resource, Result};
+
 use maud::{Markup, html};
 
 use super::view::{self, Page};
 use super::{NAME_BYTES_MAX, Visit, write};
-use crate::admin::{Alter, Config, Error, Resource, Result};
 use crate::cli::config;
 use crate::http::Response;
 

@@ -5,13 +5,14 @@
 
 use std::cmp::Reverse;
 
+use client::admin::{GroupListing, Lag, Member, Result, Topic, only};
+use config::units;
+
 use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, link, table};
 use super::{Visit, charts, groups};
-use crate::admin::{GroupListing, Lag, Member, Result, Topic, only};
 use crate::lag::{self, Series};
-use crate::units;
 
 /// Most groups that one page asks about. Kafka's protocol has no index from topics to groups.
 const GROUPS_MAX: usize = 300;

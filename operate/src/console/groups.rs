@@ -3,15 +3,17 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::admin::{
+    Group, GroupListing, Lag, OffsetSpec, Result, SHARE, STREAMS, TopicPartition, only,
+};
+use config::units;
+
 use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, link, note, table, tile};
 use super::{Visit, charts};
-use crate::admin::{
-    Group, GroupListing, Lag, OffsetSpec, Result, SHARE, STREAMS, TopicPartition, only,
-};
 use crate::cli::output::brief;
-use crate::{lag, units};
+use crate::lag;
 
 /// The groups on the overview.
 const SUMMARY_ROWS: usize = 5;

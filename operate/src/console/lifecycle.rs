@@ -1,13 +1,14 @@
 //! The forms that create and delete a topic.
 
+use client::admin::{Error, NewTopic, Result, losses_of_new_topic};
+use config::units;
+
 use maud::html;
 
 use super::configs::setting;
 use super::view::{self, Page, input, optional_number};
 use super::{Visit, write};
-use crate::admin::{Error, NewTopic, Result, losses_of_new_topic};
 use crate::http::Response;
-use crate::units;
 
 pub(super) fn create_form(visit: &mut Visit<'_>) -> Result<Page> {
     let request = visit.request;

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use client::admin::{LinkStatus, MirrorStatus, Result};
+use config::units;
 use coordinator::cluster::links::MirrorState;
 use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, link, note, table, tile};
 use super::{Visit, charts, runbook};
-use crate::admin::{LinkStatus, MirrorStatus, Result};
 use crate::cli::output::brief;
 use crate::http::Request;
-use crate::units;
 
 pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     let (request, links) = (visit.request, visit.admin.links()?);

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use client::admin::{Each, Error, FetchOptions, OffsetSpec, Record, Result, TopicPartition, only};
+use config::units;
+
 use maud::{Markup, html};
 
 use super::needle::Needle;
 use super::search::{self, Hit, RECORDS_MAX};
 use super::view::{self, Page, count, number};
 use super::{Visit, payload};
-use crate::admin::{Each, Error, FetchOptions, OffsetSpec, Record, Result, TopicPartition, only};
 use crate::schemas::{Decoder, Decoding, Registry};
-use crate::units;
 
 /// Most partitions in one search. The link to the next page holds an offset for each.
 const PARTITIONS_MAX: i32 = 256;
@@ -195,8 +196,7 @@ pub(super) fn rows(
 
 /// The decoder of one page, if the node has a registry and the visitor wants no raw format.
 fn decoder(visit: &Visit<'_>) -> std::result::Result<Option<Decoder>, String> {
-    let net::config::admin::RegistryConfig { url, client: file } =
-        &visit.console.node.config.registry;
+    let config::admin::RegistryConfig { url, client: file } = &visit.console.node.config.registry;
     if url.is_none() && file.is_none() || !visit.request.field("format").is_empty() {
         return Ok(None);
     }

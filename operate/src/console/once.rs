@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use client::admin::Result;
+
 use maud::{Markup, html};
 
-use crate::admin::Result;
 use crate::http::Request;
 
 /// The field that tells one showing of a form from another.

@@ -3,12 +3,13 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use client::admin::{Finding, LogDir, Result, Severity, TierBytes, health_with, unexamined};
+use config::units;
+
 use maud::{Markup, html};
 
 use super::view::{Page, count, known, note, tile, url};
 use super::{Visit, brokers, groups, runbook};
-use crate::admin::{Finding, LogDir, Result, Severity, TierBytes, health_with, unexamined};
-use crate::units;
 
 /// Most topics with one kind of finding that get a line each.
 const TOPICS_MAX: usize = 2;

@@ -1,13 +1,13 @@
 //! The ACLs, the SCRAM users and the quotas, as far as the visitor may see them. The command line changes them.
 
+use client::admin::acls::ANY;
+use client::admin::{Result, acls, principals};
 use maud::{Markup, html};
-use net::wire::ErrorCode;
-use net::wire::alter_acls::AclFilter;
+use wire::ErrorCode;
+use wire::alter_acls::AclFilter;
 
 use super::view::{self, Page, note};
 use super::{Visit, runbook};
-use crate::admin::acls::{self, ANY};
-use crate::admin::{Result, principals};
 use crate::cli::config::explained;
 use crate::cli::output::brief;
 use crate::http::Request;

@@ -1,15 +1,15 @@
 //! The form that produces one record, idempotently and with acks=all.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use client::admin::{Admin, Error, Producer, Result};
+use config::units;
 use engine::batch::{Codec, NewRecord};
 use engine::time::Timestamp;
 use maud::html;
 
 use super::view::{self, Page, input, select, textarea};
 use super::{PATIENCE, Visit, once, payload, write};
-use crate::admin::{Admin, Error, Producer, Result};
 use crate::http::Response;
-use crate::units;
 
 /// The choices for a value. A key has all but the last: it is null where it is empty.
 const ENCODINGS: [(&str, &str); 4] =

@@ -1,12 +1,13 @@
 //! The reset of a group's offsets (KIP-122). The confirmation commits exactly the previewed offsets.
 
+use client::admin::{Error, OffsetSpec, Reset, ResetTo, Result, TopicPartition, only};
+use config::units;
+
 use maud::{Markup, html};
 
 use super::view::{self, Page, count, known, note, number};
 use super::{Visit, groups, write};
-use crate::admin::{Error, OffsetSpec, Reset, ResetTo, Result, TopicPartition, only};
 use crate::http::Response;
-use crate::units;
 
 /// Stands for the offset of a partition in which the group has none.
 const NO_OFFSET: i64 = -1;

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use client::admin::{OffsetSpec, Result, Topic};
+
 use maud::{Markup, html};
 
 use super::view::{self, Page, input};
 use super::{Visit, messages};
-use crate::admin::{OffsetSpec, Result, Topic};
 
 pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     let request = visit.request;
@@ -75,7 +76,7 @@ fn newest(visit: &mut Visit<'_>, topic: &Topic) -> Result<Markup> {
             (messages::legend())
             #tail {
                 @for row in &rows { (row) }
-                @if skipped > 0 && !is_first_page { .foot { (crate::units::plural(skipped, "offset")) " skipped; Messages has them." } }
+                @if skipped > 0 && !is_first_page { .foot { (config::units::plural(skipped, "offset")) " skipped; Messages has them." } }
                 @if is_new_topic { .foot { "The topic was created anew. The records below are of the deleted one." } }
             }
             .foot { "New records appear at the top." noscript { "Without JavaScript, reload the page." } }

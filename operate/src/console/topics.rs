@@ -3,15 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use client::admin::{
+    Each, OffsetSpec, Result, TierBytes, Topic, TopicPartition, health, health_with,
+};
+use config::units;
 use coordinator::cluster::tiers::is_tiered;
 use maud::html;
 
 use super::view::{self, Page, count, known, link, table, tile};
 use super::{Visit, charts, consumers, overview};
-use crate::admin::{
-    Each, OffsetSpec, Result, TierBytes, Topic, TopicPartition, health, health_with,
-};
-use crate::units;
 
 pub(super) fn list(visit: &mut Visit<'_>) -> Result<Page> {
     let (request, snapshot) = (visit.request, visit.admin.snapshot(None)?);

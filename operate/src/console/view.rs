@@ -1,8 +1,9 @@
 //! The frame of every page, and the parts that pages share. maud escapes all text.
 
+use client::admin::{Error, Result};
+
 use maud::{DOCTYPE, Markup, html};
 
-use crate::admin::{Error, Result};
 use crate::cli::output::brief;
 use crate::http::Request;
 
@@ -195,7 +196,7 @@ pub fn failed(lead: &str, error: &Error) -> Markup {
 
 /// A number with separators; a dash if it is negative.
 pub fn count(number: impl TryInto<u64>) -> String {
-    known(number.try_into().ok().map(crate::units::count))
+    known(number.try_into().ok().map(config::units::count))
 }
 
 /// The text, or a dash for an unknown value.

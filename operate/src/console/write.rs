@@ -4,12 +4,12 @@
 
 use std::fmt::Display;
 
+use client::admin::{Error, Loss, Result};
 use maud::{Markup, html};
 use net::api::authorizer::AUDIT_CONSOLE;
 
 use super::Visit;
 use super::view::{self, Page};
-use crate::admin::{Error, Loss, Result};
 use crate::cli::output::{brief, printable};
 use crate::http::Response;
 

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use net::config::BrokerConfig;
+use config::BrokerConfig;
 
 use super::{Request, Response};
 

@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::admin::{Admin, Target, To};
 use net::process::Node;
 
 use super::{Hosts, Request, Response, hosts};
-use crate::admin::{Admin, Target, To};
 use crate::console::Console;
 use crate::metrics;
 

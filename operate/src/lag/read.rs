@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use client::admin::{Admin, Error, Lag, OffsetSpec, Result, SHARE, TopicPartition, only};
 use coordinator::cluster::Topic;
 use engine::ids::TopicId;
 use net::metrics::survey::Traffic;
 use net::process::Node;
 
 use super::track::{GroupLag, Position, ShareSample};
-use crate::admin::{Admin, Error, Lag, OffsetSpec, Result, SHARE, Target, TopicPartition, only};
 
 /// Most groups that are asked about at once.
 const BATCH_GROUPS_MAX: usize = 100;
@@ -93,7 +93,7 @@ fn share_sample(admin: &mut Admin, group: &str, lags: &[Lag]) -> Result<ShareSam
 fn client<'a>(node: &Node, admin: &'a mut Option<Admin>) -> Result<&'a mut Admin> {
     Ok(match admin {
         Some(admin) => admin,
-        none => none.insert(Admin::new(Target::of_node(node)?).frugal()),
+        none => none.insert(Admin::new(crate::own_target::of_node(node)?).frugal()),
     })
 }
 

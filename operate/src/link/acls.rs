@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use net::wire::alter_acls::AclFilter;
+use client::admin::acls::{ANY, Rule};
+use client::admin::{Admin, Result, acls};
+use wire::alter_acls::AclFilter;
 
 use super::Session;
-use crate::admin::acls::{self, ANY, Rule};
-use crate::admin::{Admin, Result};
 
 /// Most ACLs of one request.
 const ACLS_MAX: usize = 500;

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use client::admin::{Each, Error, OffsetSpec, Result, Topic, TopicPartition};
+use config::units::plural;
 use coordinator::cluster::links::{MirrorState, Note};
 use coordinator::controller::Transition;
 use engine::ids::TopicId;
 
 use super::Session;
 use super::topics::is_same;
-use crate::admin::{Each, Error, OffsetSpec, Result, Topic, TopicPartition};
-use crate::units::plural;
 
 /// The source's ends that end the first copy of each mirror.
 pub(super) type Goals = BTreeMap<TopicId, Vec<i64>>;

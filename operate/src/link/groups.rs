@@ -3,16 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinator::link::Pattern;
-use coordinator::link::groups::{GroupState, Side, Tracker};
-use net::metrics::links::GroupReport;
-use net::wire::ErrorCode;
-
-use super::{Session, now};
-use crate::admin::{
+use client::admin::{
     Admin, Each, Error, FAILED, GroupListing, GroupOffsets, OffsetSpec, Result, STRANDED,
     StrandedGroup, TopicPartition, all, only,
 };
+use coordinator::link::Pattern;
+use coordinator::link::groups::{GroupState, Side, Tracker};
+use net::metrics::links::GroupReport;
+use wire::ErrorCode;
+
+use super::{Session, now};
 use crate::cli::output::list;
 
 /// The memory of each group, by name.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::admin::{FAILED, OffsetSpec, Result, STRANDED, StrandedGroup, Topic, TopicPartition};
 use coordinator::cluster::links::{MirrorState, Note};
 use coordinator::controller::Transition;
 use coordinator::link::{Ends, Promotion, Verdict};
@@ -9,7 +10,6 @@ use engine::ids::TopicId;
 
 use super::topics::is_same;
 use super::{Known, Memory, Session, now};
-use crate::admin::{FAILED, OffsetSpec, Result, STRANDED, StrandedGroup, Topic, TopicPartition};
 
 /// By topic and version of its state.
 pub(super) type Promotions = BTreeMap<(TopicId, i32), Promotion>;
@@ -129,7 +129,7 @@ impl Session<'_> {
                 let each = topic
                     .ids()
                     .into_iter()
-                    .map(|id| ends(&id).map_err(|it: crate::admin::Error| it.of(&id)));
+                    .map(|id| ends(&id).map_err(|it: client::admin::Error| it.of(&id)));
                 each.collect::<Result<Vec<_>>>()
             });
             let verdict = match ends {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use client::admin::{Alter, Config, Error, Resource, Result, Topic};
 use coordinator::cluster::Overrides;
 use coordinator::cluster::links::{Link, MirrorState};
 use coordinator::cluster::names::is_internal;
@@ -12,7 +13,6 @@ use engine::ids::TopicId;
 
 use super::groups::Scope;
 use super::{Known, Session};
-use crate::admin::{Alter, Config, Error, Resource, Result, Topic};
 
 /// Settings that a mirror takes even where they are only the source's defaults. This cluster's defaults might delete
 /// records that the source keeps, or refuse those that its producers write.
@@ -249,7 +249,7 @@ impl Session<'_> {
             topic.overrides.get("cleanup.policy").filter(|policy| policy.contains("compact"))?;
             let retention: i64 = topic.overrides.get("delete.retention.ms")?.trim().parse().ok()?;
             let next = mirror.synced_ms.saturating_add(retention / SYNCED_PART);
-            (mirror.state.is_copying() && next < crate::units::now()).then_some(next)
+            (mirror.state.is_copying() && next < config::units::now()).then_some(next)
         };
         let due =
             self.mirrors().into_iter().filter_map(|(name, known)| Some((name, step(&known)?)));

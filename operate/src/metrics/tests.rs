@@ -7,7 +7,8 @@ use engine::histogram::{BUCKETS, Counted};
 use engine::ids::{BrokerId, TopicId};
 use net::metrics::survey::{Survey, Traffic};
 use net::metrics::{Metrics, Stage};
-use net::wire::{ErrorCode, apis::APIS};
+use wire::ErrorCode;
+use wire::apis::APIS;
 
 use super::snapshot::*;
 use super::text::{Format, page};

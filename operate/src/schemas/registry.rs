@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use net::config::admin::registry_urls;
-use net::config::properties;
+use client::admin::read_settings;
+use config::admin::registry_urls;
+use config::properties;
 use security::ureq::Agent;
 use serde::{Deserialize, Serialize};
 
 use super::SchemaId;
-use crate::admin::read_settings;
 
 /// The time for one request.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);

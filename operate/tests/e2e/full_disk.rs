@@ -1,6 +1,7 @@
 //! A full disk: a broker starts on it, keeps its groups working, and frees it when it is told to.
 
-use net::wire::delete_records::{self, DeleteRecordsRequest};
+use wire::delete_records;
+use wire::delete_records::DeleteRecordsRequest;
 
 use super::grow::until;
 use super::hostile_answers::{commit, find_groups};

@@ -7,20 +7,20 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use net::client::Client;
-use net::wire::ErrorCode;
-use net::wire::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
-use net::wire::describe_quorum::{DescribeQuorumRequest, RequestPartition, RequestTopic};
-use net::wire::find_coordinator::FindCoordinatorRequest;
-use net::wire::metadata::{MetadataRequest, MetadataResponse};
-use net::wire::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
+use client::Client;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use wire::ErrorCode;
+use wire::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use wire::describe_quorum::{DescribeQuorumRequest, RequestPartition, RequestTopic};
+use wire::find_coordinator::FindCoordinatorRequest;
+use wire::metadata::{MetadataRequest, MetadataResponse};
+use wire::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
 
 use super::{Broker, PATIENCE, create, fetch_all, produce};
 

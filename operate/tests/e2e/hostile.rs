@@ -7,10 +7,10 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use net::client::Client;
-use net::wire::fetch::{FetchRequest, RequestPartition, RequestTopic};
-use net::wire::{ErrorCode, encode_request};
+use client::Client;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use wire::fetch::{FetchRequest, RequestPartition, RequestTopic};
+use wire::{ErrorCode, encode_request};
 
 use super::{Broker, PATIENCE, create, produce, produce_bytes};
 

@@ -1,6 +1,6 @@
 //! One client floods the controller and the audit trail.
 
-use net::wire::delete_topics::DeleteTopicsRequest;
+use wire::delete_topics::DeleteTopicsRequest;
 
 use super::*;
 

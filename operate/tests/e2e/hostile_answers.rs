@@ -3,18 +3,19 @@
 
 use std::io::{Read, Write};
 
-use net::wire::consumer_group_describe::ConsumerGroupDescribeRequest;
-use net::wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use net::wire::create_topics::{self, CreateTopicsRequest};
-use net::wire::describe_groups::DescribeGroupsRequest;
-use net::wire::find_coordinator::{FindCoordinatorRequest, GROUP};
-use net::wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-use net::wire::list_groups::ListGroupsRequest;
-use net::wire::offset_commit::{
+use wire::consumer_group_describe::ConsumerGroupDescribeRequest;
+use wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use wire::create_topics;
+use wire::create_topics::CreateTopicsRequest;
+use wire::describe_groups::DescribeGroupsRequest;
+use wire::find_coordinator::{FindCoordinatorRequest, GROUP};
+use wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
+use wire::list_groups::ListGroupsRequest;
+use wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
-use net::wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
+use wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 
 use super::hostile::{MIB, connect};
 use super::*;
@@ -267,7 +268,7 @@ fn a_filter_as_long_as_a_book_keeps_nobody_waiting() {
     }
     let states = vec!["xy"; 4_000_000];
     let request = ListGroupsRequest { states_filter: states.into(), ..Default::default() };
-    let frame = net::wire::encode_request(&request, 4, 1, None).into_bytes();
+    let frame = wire::encode_request(&request, 4, 1, None).into_bytes();
     let answered = ask_beside(&broker, &mut good, frame);
     assert_eq!(answered, 0, "it is not answered");
 }

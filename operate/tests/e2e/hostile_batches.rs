@@ -2,7 +2,7 @@
 
 use engine::batch::{Codec, Producer, Sequence};
 use engine::ids::{ProducerEpoch, ProducerId};
-use net::wire::encode_request;
+use wire::encode_request;
 
 use super::hostile::{MIB, connect};
 use super::hostile_answers::create_with;

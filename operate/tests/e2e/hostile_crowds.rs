@@ -1,15 +1,15 @@
 //! One client sends the same short request on many connections, and each request needs much memory.
 
 use engine::batch::Codec;
-use net::wire::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
-use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, RequestTopic};
-use net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use net::wire::encode_request;
-use net::wire::end_txn::EndTxnRequest;
-use net::wire::find_coordinator::FindCoordinatorRequest;
-use net::wire::init_producer_id::InitProducerIdRequest;
-use net::wire::join_group::JoinGroupRequest;
-use net::wire::sync_group::SyncGroupRequest;
+use wire::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
+use wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, RequestTopic};
+use wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use wire::encode_request;
+use wire::end_txn::EndTxnRequest;
+use wire::find_coordinator::FindCoordinatorRequest;
+use wire::init_producer_id::InitProducerIdRequest;
+use wire::join_group::JoinGroupRequest;
+use wire::sync_group::SyncGroupRequest;
 
 use super::grow::until;
 use super::hostile::{MIB, connect, raise_descriptors};
@@ -290,7 +290,7 @@ fn refused_connections_do_not_use_up_the_rate_of_the_broker() {
 
 #[test]
 fn requests_that_wait_keep_no_old_metadata() {
-    use net::wire::join_group::JoinGroupRequestProtocol;
+    use wire::join_group::JoinGroupRequestProtocol;
     let data = tempfile::tempdir().expect("a directory");
     let broker = start(data.path());
     let client = &mut broker.client();
@@ -306,7 +306,7 @@ fn requests_that_wait_keep_no_old_metadata() {
     };
     // All later members wait for this one, and each handshake waits for its join.
     until("a member", || client.call_in(&join, 1).unwrap().error_code.is_none().then_some(()));
-    let handshake = net::wire::sasl::SaslHandshakeRequest::default();
+    let handshake = wire::sasl::SaslHandshakeRequest::default();
     let frames = [encode_request(&join, 1, 1, None), encode_request(&handshake, 1, 2, None)];
     let frames = frames.map(|frame| frame.into_bytes()).concat();
     let mut change = |number: usize| {

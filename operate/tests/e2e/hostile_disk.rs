@@ -1,7 +1,7 @@
 //! A client keeps the broker from freeing its disk.
 
-use net::wire::delete_records::{DeleteRecordsRequest, RequestPartition, RequestTopic};
-use net::wire::encode_request;
+use wire::delete_records::{DeleteRecordsRequest, RequestPartition, RequestTopic};
+use wire::encode_request;
 
 use super::grow::until;
 use super::hostile::{connect, fill};

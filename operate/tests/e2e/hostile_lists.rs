@@ -3,10 +3,10 @@
 
 use std::io::Write;
 
-use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest};
-use net::wire::describe_transactions::DescribeTransactionsRequest;
-use net::wire::encode_request;
-use net::wire::list_transactions::ListTransactionsRequest;
+use wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest};
+use wire::describe_transactions::DescribeTransactionsRequest;
+use wire::encode_request;
+use wire::list_transactions::ListTransactionsRequest;
 
 use super::hostile::connect;
 use super::*;

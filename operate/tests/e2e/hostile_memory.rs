@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::time::Instant;
 
-use net::wire::describe_configs::{DescribeConfigsRequest, RESOURCE_TOPIC, RequestResource};
-use net::wire::encode_request;
+use wire::describe_configs::{DescribeConfigsRequest, RESOURCE_TOPIC, RequestResource};
+use wire::encode_request;
 
 use super::hostile::{MIB, SHARD_CPU_MAX, connect, fetch, fill};
 use super::*;

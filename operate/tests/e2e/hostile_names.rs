@@ -1,10 +1,11 @@
 //! Topic names as long as a string can be, and partitions that are named again and again.
 
-use net::wire::describe_log_dirs::{self, DescribeLogDirsRequest};
-use net::wire::describe_producers::{self, DescribeProducersRequest};
-use net::wire::fetch::{self, FetchRequest};
-use net::wire::list_offsets::{self, ListOffsetsRequest};
-use net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
+use wire::describe_log_dirs::DescribeLogDirsRequest;
+use wire::describe_producers::DescribeProducersRequest;
+use wire::fetch::FetchRequest;
+use wire::list_offsets::ListOffsetsRequest;
+use wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
+use wire::{describe_log_dirs, describe_producers, fetch, list_offsets};
 
 use super::hostile::{MIB, SHARD_CPU_MAX};
 use super::hostile_answers::{commit, find_groups};

@@ -2,17 +2,17 @@
 
 use std::net::{Shutdown, TcpListener};
 
-use net::wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use net::wire::delete_groups::DeleteGroupsRequest;
-use net::wire::find_coordinator::FindCoordinatorRequest;
-use net::wire::init_producer_id::InitProducerIdRequest;
-use net::wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-use net::wire::list_groups::ListGroupsRequest;
-use net::wire::offset_commit::{
+use socket2::{Domain, Socket, Type};
+use wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use wire::delete_groups::DeleteGroupsRequest;
+use wire::find_coordinator::FindCoordinatorRequest;
+use wire::init_producer_id::InitProducerIdRequest;
+use wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
+use wire::list_groups::ListGroupsRequest;
+use wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use net::wire::sync_group::SyncGroupRequest;
-use socket2::{Domain, Socket, Type};
+use wire::sync_group::SyncGroupRequest;
 
 use super::grow::until;
 use super::hostile_answers::{commit, create_with, find_groups};

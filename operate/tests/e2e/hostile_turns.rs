@@ -4,17 +4,17 @@
 use engine::batch::Codec;
 use engine::ids::{PartitionIndex, TopicPartition};
 use net::broker::placement::owner;
-use net::wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
-use net::wire::client_quotas::{
+use wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
+use wire::client_quotas::{
     AlterClientQuotasRequest, Alteration, DescribeClientQuotasRequest, EntityPart, QuotaOp,
 };
-use net::wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use net::wire::create_topics::{CreateTopicsRequest, RequestTopic};
-use net::wire::describe_configs::RESOURCE_TOPIC;
-use net::wire::encode_request;
-use net::wire::heartbeat::HeartbeatRequest;
-use net::wire::list_offsets::{self, ListOffsetsRequest};
-use net::wire::message::Float;
+use wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use wire::create_topics::{CreateTopicsRequest, RequestTopic};
+use wire::describe_configs::RESOURCE_TOPIC;
+use wire::heartbeat::HeartbeatRequest;
+use wire::list_offsets::ListOffsetsRequest;
+use wire::message::Float;
+use wire::{encode_request, list_offsets};
 
 use super::hostile::{MIB, connect, raise_descriptors};
 use super::hostile_answers::{create_with, find_groups};

@@ -4,8 +4,8 @@
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 
-use net::wire::encode_request;
-use net::wire::fetch::{FetchRequest, RequestPartition, RequestTopic};
+use wire::encode_request;
+use wire::fetch::{FetchRequest, RequestPartition, RequestTopic};
 
 use super::hostile::{MIB, connect, raise_descriptors};
 use super::hostile_answers::create_with;

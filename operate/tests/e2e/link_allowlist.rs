@@ -3,9 +3,9 @@
 use std::fs;
 use std::net::TcpListener;
 
+use client::admin::{Admin, Alter, Resource, Target};
 use coordinator::cluster::access::Hidden;
 use coordinator::cluster::links::Link;
-use operate::admin::{Admin, Alter, Resource, Target};
 
 use super::grow::until;
 use super::quorum::ringbolt;

@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use net::client::Client;
-use net::wire::ErrorCode;
-use net::wire::create_topics::{CreateTopicsRequest, RequestConfig, RequestTopic};
-use net::wire::delete_records::{self, DeleteRecordsRequest};
+use client::Client;
+use wire::create_topics::{CreateTopicsRequest, RequestConfig, RequestTopic};
+use wire::delete_records::DeleteRecordsRequest;
+use wire::{ErrorCode, delete_records};
 
 use super::grow::{Node, metadata, until};
 use super::{fetch_all, produce};

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use client::Client;
 use engine::time::Timestamp;
-use net::client::Client;
-use net::wire::ErrorCode;
-use net::wire::alter_replica_log_dirs::{
+use nix::sys::signal::Signal;
+use wire::ErrorCode;
+use wire::alter_replica_log_dirs::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, RequestDir, RequestTopic,
 };
-use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use nix::sys::signal::Signal;
+use wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 use super::{Broker, create, fetch_all, offer, produce, set};
 

@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::{Command, Output};
 
-use net::wire::describe_quorum::{DescribeQuorumRequest, RequestPartition, RequestTopic};
-use net::wire::find_coordinator::FindCoordinatorRequest;
 use nix::sys::signal::Signal;
+use wire::describe_quorum::{DescribeQuorumRequest, RequestPartition, RequestTopic};
+use wire::find_coordinator::FindCoordinatorRequest;
 
 use super::Broker;
 use super::grow::{Node, metadata, until};

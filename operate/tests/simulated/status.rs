@@ -4,20 +4,20 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use client::admin::{
+    Cluster, Each, Error, Finding, Healing, LogDir, Quorum, Snapshot, Topic, fails_check,
+    health_with,
+};
 use engine::env::Env;
 use engine::env::sim::{End, seeds};
 use engine::ids::{PartitionIndex, TopicPartition};
 use engine::store::StoreMutant;
 use net::env::sim::Barrier;
-use net::wire::describe_cluster::DescribeClusterRequest;
-use net::wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use net::wire::describe_quorum::{DescribeQuorumRequest, RequestPartition, RequestTopic};
-use net::wire::health::DescribeHealthRequest;
-use net::wire::metadata::{MetadataRequest, MetadataResponse};
-use operate::admin::{
-    Cluster, Each, Error, Finding, Healing, LogDir, Quorum, Snapshot, Topic, fails_check,
-    health_with,
-};
+use wire::describe_cluster::DescribeClusterRequest;
+use wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use wire::describe_quorum::{DescribeQuorumRequest, RequestPartition, RequestTopic};
+use wire::health::DescribeHealthRequest;
+use wire::metadata::{MetadataRequest, MetadataResponse};
 
 use crate::sim_cluster::client::ClusterClient;
 use crate::sim_cluster::consumer::read_whole;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use net::client::Client;
+use client::Client;
 
 use super::promise::Promise;
 use super::turns::Bench;

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::Client;
 use coordinator::cluster::features::TIER_VERSION;
-use net::client::Client;
-use net::wire::ErrorCode;
-use net::wire::api_versions::ApiVersionsRequest;
-use net::wire::describe_configs::{DescribeConfigsRequest, RESOURCE_TOPIC, RequestResource};
-use net::wire::health::DescribeHealthRequest;
-use net::wire::metadata::{self, MetadataRequest};
+use wire::api_versions::ApiVersionsRequest;
+use wire::describe_configs::{DescribeConfigsRequest, RESOURCE_TOPIC, RequestResource};
+use wire::health::DescribeHealthRequest;
+use wire::metadata::MetadataRequest;
+use wire::{ErrorCode, metadata};
 
 use crate::broker::connect;
 use crate::error::PerfError;

@@ -8,10 +8,10 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::client::Client;
-use net::wire::metadata::MetadataRequest;
+use client::Client;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use wire::metadata::MetadataRequest;
 
 use super::key_store::KeyStore;
 use super::variant::Variant;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use net::client::Client;
+use client::Client;
 
 use super::layout;
 use super::metrics::Source;

@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::wire::ErrorCode;
+use wire::ErrorCode;
 
 use super::nodes::{BROKERS, COORDINATORS, Nodes};
 use super::view::{self, spread};

@@ -126,7 +126,7 @@ fn move_once(
     Ok(((from, to), acked))
 }
 
-fn leader_of(client: &mut net::client::Client, topic: &Topic) -> Result<i32, PerfError> {
+fn leader_of(client: &mut client::Client, topic: &Topic) -> Result<i32, PerfError> {
     Ok(view::partitions(client, &topic.name)?.first().map_or(-1, |one| one.leader))
 }
 

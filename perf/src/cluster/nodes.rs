@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::client::Client;
+use client::Client;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 

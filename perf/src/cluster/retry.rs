@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use net::client::Client;
-use net::wire::ErrorCode;
-use net::wire::produce::{ProduceRequest, ProduceResponse};
+use client::Client;
+use wire::ErrorCode;
+use wire::produce::{ProduceRequest, ProduceResponse};
 
 use super::nodes::{BROKERS, Nodes};
 use crate::broker::CLIENT_ID;

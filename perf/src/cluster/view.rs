@@ -4,15 +4,15 @@ use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::client::Client;
-use net::wire::ErrorCode;
-use net::wire::alter_partition_reassignments::{
+use client::Client;
+use wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
-use net::wire::create_topics::{Assignment, CreateTopicsRequest, RequestTopic};
-use net::wire::describe_quorum::{self, DescribeQuorumRequest};
-use net::wire::elect_leaders::{ElectLeadersRequest, PREFERRED, TopicPartitions};
-use net::wire::metadata::{self, MetadataRequest};
+use wire::create_topics::{Assignment, CreateTopicsRequest, RequestTopic};
+use wire::describe_quorum::DescribeQuorumRequest;
+use wire::elect_leaders::{ElectLeadersRequest, PREFERRED, TopicPartitions};
+use wire::metadata::MetadataRequest;
+use wire::{ErrorCode, describe_quorum, metadata};
 
 use super::nodes::{BROKERS, Nodes};
 use crate::error::{PerfError, accepted};

@@ -1,9 +1,9 @@
 //! The requests that are counted, one at a time.
 
-use net::client::Client;
-use net::wire::Records;
-use net::wire::fetch::{self, FetchRequest};
-use net::wire::produce::{self, ProduceRequest};
+use client::Client;
+use wire::fetch::FetchRequest;
+use wire::produce::ProduceRequest;
+use wire::{Records, fetch, produce};
 
 use crate::broker::connect;
 use crate::error::{PerfError, accepted};

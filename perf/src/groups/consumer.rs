@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::client::Client;
-use net::wire::Array;
-use net::wire::consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, TopicPartitions};
+use client::Client;
+use wire::Array;
+use wire::consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 
 use super::member::Group;
 use super::share::is_whole;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::client::Client;
-use net::wire::ErrorCode;
-use net::wire::find_coordinator::GROUP;
-use net::wire::heartbeat::HeartbeatRequest;
-use net::wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-use net::wire::leave_group::{LeaveGroupRequest, MemberIdentity};
-use net::wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
+use client::Client;
+use wire::ErrorCode;
+use wire::find_coordinator::GROUP;
+use wire::heartbeat::HeartbeatRequest;
+use wire::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
+use wire::leave_group::{LeaveGroupRequest, MemberIdentity};
+use wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 
 use super::share::{assigned, assignment, round_robin, subscription};
 use crate::broker::{self, Target};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use net::client::{Answer, ClientError};
-use net::wire::encode_request;
-use net::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use net::wire::offset_commit::{
+use client::{Answer, ClientError};
+use wire::encode_request;
+use wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
 };

@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::wire::create_topics::{CreateTopicsRequest, RequestConfig, RequestTopic};
-use net::wire::describe_quorum::{self, DescribeQuorumRequest};
-use net::wire::metadata::MetadataRequest;
+use wire::create_topics::{CreateTopicsRequest, RequestConfig, RequestTopic};
+use wire::describe_quorum;
+use wire::describe_quorum::DescribeQuorumRequest;
+use wire::metadata::MetadataRequest;
 
 use super::{Args, Cluster, load};
 use crate::cluster::nodes::{BROKERS, Nodes};

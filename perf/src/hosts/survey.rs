@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::client::{Answer, Client};
-use net::wire::api_versions::ApiVersionsRequest;
-use net::wire::produce::ProduceRequest;
+use client::{Answer, Client};
+use wire::api_versions::ApiVersionsRequest;
+use wire::produce::ProduceRequest;
 
 use super::messages::{Order, Path, Reply, Route};
 use super::remote::Remote;
@@ -20,11 +20,10 @@ use crate::device::budget::Budget;
 use crate::error::{PerfError, named};
 use crate::latency::Latencies;
 use crate::load::{self, Ask, Lane, Pace, Run, Take};
-use crate::machine;
 use crate::produce::{Acks, produce_frame};
 use crate::recording::{DiskFacts, NetworkFacts, PathFacts};
 use crate::template::{Mark, marked_batch};
-use crate::topic;
+use crate::{machine, topic};
 
 const DISK_TIME: Duration = Duration::from_secs(2);
 const DISK_BYTES_MAX: u64 = 1 << 30;

@@ -1,9 +1,10 @@
 //! The jobs on one node.
 
-use net::client::Client;
-use net::wire::create_topics::{self, CreateTopicsRequest};
-use net::wire::delete_records::{self, DeleteRecordsRequest};
-use net::wire::delete_topics::{self, DeleteTopicsRequest};
+use client::Client;
+use wire::create_topics::CreateTopicsRequest;
+use wire::delete_records::DeleteRecordsRequest;
+use wire::delete_topics::DeleteTopicsRequest;
+use wire::{create_topics, delete_records, delete_topics};
 
 use super::{Group, Round, Stopwatch};
 use crate::deliver::read_all;

@@ -4,7 +4,7 @@ use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
 
-use net::client::ClientError;
+use client::ClientError;
 use security::rustls::Connection;
 
 /// The most ciphertext that one system call receives. rustls would take 4 KiB.

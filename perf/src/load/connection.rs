@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use net::client::{Answer, ClientError, RESPONSE_BYTES_MAX};
-use net::wire::FRAME_LEN_BYTES;
+use client::{Answer, ClientError, RESPONSE_BYTES_MAX};
 use nix::poll::{PollFd, PollFlags};
+use wire::FRAME_LEN_BYTES;
 
 use super::{Clock, Lane, Pace, Part, Run, Window};
 use crate::error::PerfError;

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use engine::batch::{BatchBuilder, NewRecord};
-use net::wire::describe_configs::RESOURCE_TOPIC;
-use net::wire::describe_log_dirs::DescribeLogDirsRequest;
-use net::wire::list_offsets::LATEST_TIERED;
 use nix::sys::signal::Signal;
+use wire::describe_configs::RESOURCE_TOPIC;
+use wire::describe_log_dirs::DescribeLogDirsRequest;
+use wire::list_offsets::LATEST_TIERED;
 
 use super::Name;
 use crate::cluster::nodes::{BROKERS, Nodes};

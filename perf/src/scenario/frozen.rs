@@ -4,8 +4,8 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use net::client::Client;
-use net::wire::describe_log_dirs::DescribeLogDirsRequest;
+use client::Client;
+use wire::describe_log_dirs::DescribeLogDirsRequest;
 
 use super::loop_disk::LoopDisk;
 use super::{Args, Felt, Name, single};

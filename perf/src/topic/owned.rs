@@ -27,7 +27,7 @@ pub(super) fn create(
 ) -> Result<(), PerfError> {
     let mut owned = lock();
     let created = creation();
-    let timed_out = net::wire::ErrorCode::RequestTimedOut;
+    let timed_out = wire::ErrorCode::RequestTimedOut;
     if !matches!(created, Err(PerfError::Refused { error, .. }) if error != timed_out) {
         owned.insert((name.to_owned(), brokers));
     }

@@ -1,9 +1,10 @@
 //! The input: a topic that is written once and read repeatedly.
 
+use client::Client;
 use engine::batch::{Batch, batches};
-use net::client::Client;
-use net::wire::fetch::{self, FetchRequest, FetchResponse};
-use net::wire::produce::{ProduceRequest, ProduceResponse};
+use wire::fetch;
+use wire::fetch::{FetchRequest, FetchResponse};
+use wire::produce::{ProduceRequest, ProduceResponse};
 
 use super::batches::sizes;
 use crate::acks::system::System;

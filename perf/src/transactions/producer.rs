@@ -5,18 +5,18 @@
 use std::thread;
 use std::time::Duration;
 
+use client::{Answer, ClientError, Receiver, Sender};
 use engine::batch::{Producer as Identity, Sequence};
 use engine::ids::{ProducerEpoch, ProducerId};
-use net::client::{Answer, ClientError, Receiver, Sender};
-use net::wire::end_txn::EndTxnRequest;
-use net::wire::find_coordinator::{GROUP, TRANSACTION};
-use net::wire::init_producer_id::InitProducerIdRequest;
-use net::wire::produce::{ProduceRequest, ProduceResponse};
-use net::wire::txn_offset_commit::{
+use wire::end_txn::EndTxnRequest;
+use wire::find_coordinator::{GROUP, TRANSACTION};
+use wire::init_producer_id::InitProducerIdRequest;
+use wire::produce::{ProduceRequest, ProduceResponse};
+use wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
 };
-use net::wire::{ErrorCode, Request};
+use wire::{ErrorCode, Request};
 
 use super::batches::enlist;
 use crate::broker::connect;

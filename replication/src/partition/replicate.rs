@@ -6,7 +6,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use engine::batch::{Checked, check_trusted};
-use engine::env::{Env, Queue, Slice};
+use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, LeaderEpoch, Offset};
 use engine::log::{AppendError, Chunk, Limit, Prefix, ReadError, ReplicateError};
 

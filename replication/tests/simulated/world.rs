@@ -12,7 +12,6 @@ use engine::time::Instant;
 use replication::config::ReplicationConfig;
 use replication::fetcher::{Delivery, Fetcher};
 use replication::messages::{AlterIsr, AnswerPart, FetchAsk, IsrAnswer};
-use replication::mutant::Mutant;
 use replication::role::{Assignment, Replica};
 use replication::stream::Stream;
 

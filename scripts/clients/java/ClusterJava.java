@@ -43,7 +43,7 @@ public class ClusterJava {
     static Path stop;
     static History history;
 
-    /** Records the client's operations, for perf history to check; net/src/history.rs describes the format. */
+    /** Records the client's operations, for perf history to check; perf/history/src/lib.rs describes the format. */
     static class History implements AutoCloseable {
         final PrintWriter file;
         final Map<String, Integer> counts = new TreeMap<>();

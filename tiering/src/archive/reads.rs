@@ -45,7 +45,6 @@ const RUNS_PER_BLOCK_MAX: usize = 32;
 
 /// The result of a read.
 #[derive(Clone)]
-#[non_exhaustive]
 pub enum Reading {
     /// Whole batches; none if the first is too long.
     Batches(Block),

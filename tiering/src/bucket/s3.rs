@@ -25,7 +25,6 @@ const KMS_KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 
 /// A server, a bucket there, and the keys to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct S3Settings {
     /// `http://HOST[:PORT]` or `https://HOST[:PORT]`.
     pub endpoint: String,

@@ -11,7 +11,6 @@ const DELETED: &str = "deleted after its promotion: ";
 
 /// One such fact. Its text is the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Note<'a> {
     /// Groups at the source do not stop this promotion.
     Forced,

@@ -1,6 +1,5 @@
 //! The settings of consumer groups. `net` fills them from the operator's settings.
 
-use super::mutant::Mutant;
 use super::times::Bounds;
 use crate::group::assignor::Assignor;
 use crate::group::config::RECORDS_BYTES_MAX;

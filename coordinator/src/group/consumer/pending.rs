@@ -350,7 +350,7 @@ impl<'a> PendingGroup<'a> {
         if after != before || !group.currents.contains_key(id) {
             self.put(Change::Current(id.clone(), Some(after.clone())));
         }
-        soft.watch_revocation(id, &member, &after, self.inputs.config, self.inputs.at.now);
+        soft.watch_revocation(id, &member, &after, self.inputs.at.now);
         Some(after)
     }
 

@@ -10,7 +10,7 @@ use engine::time::Instant;
 
 use super::patterns::{Amount, Compared, Seen};
 use super::records::{Current, MemberState, MemberValue};
-use super::{ConsumerConfig, ConsumerGroup, Mutant, Times};
+use super::{ConsumerGroup, Mutant, Times};
 
 /// The kinds of deadline that a member can miss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,20 +50,14 @@ impl Soft {
 
     /// Starts watching the members loaded from the log. Each gets a full session, and the full time
     /// for any revocation.
-    pub fn take_up(
-        &mut self,
-        group: &ConsumerGroup,
-        config: &ConsumerConfig,
-        times: &Times,
-        now: Instant,
-    ) {
+    pub fn take_up(&mut self, group: &ConsumerGroup, times: &Times, now: Instant) {
         if is_active(Mutant::SessionsNotTakenUp) {
             return;
         }
         self.patterns = group.patterns();
         for (id, member) in group.members() {
             self.watch(id, member, times, now);
-            self.watch_revocation(id, member, &group.current(id), config, now);
+            self.watch_revocation(id, member, &group.current(id), now);
         }
     }
 
@@ -156,7 +150,6 @@ impl Soft {
         id: &Arc<str>,
         member: &MemberValue,
         current: &Current,
-        config: &ConsumerConfig,
         now: Instant,
     ) {
         let is_revoking = current.state == MemberState::UnrevokedPartitions;

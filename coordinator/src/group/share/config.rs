@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Mutant;
 use super::window::Rules;
 use crate::cluster::names::check_topic_name;
 use crate::group::consumer::times::{BoundsError, OwnError, Times};

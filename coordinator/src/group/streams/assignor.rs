@@ -12,7 +12,6 @@ use super::{Task, Tasks};
 pub const NAME: &str = "sticky";
 
 /// A member, as the assignor sees it.
-#[non_exhaustive]
 pub struct Candidate<'a> {
     /// Its process, whose members share the local state.
     pub process: &'a str,

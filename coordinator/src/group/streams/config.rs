@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Mutant;
 use crate::group::consumer::times::{BoundsError, OwnError};
 use crate::group::share::config::Bounded;
 
 /// The broker's settings. The defaults are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamsConfig {
     /// `group.streams.heartbeat.interval.ms`.
     pub heartbeat_ms: Bounded,
@@ -40,7 +38,6 @@ impl Default for StreamsConfig {
 }
 
 /// One setting of a group.
-#[non_exhaustive]
 pub struct Setting {
     /// Kafka's name.
     pub name: &'static str,
@@ -112,7 +109,6 @@ pub fn find(name: &str) -> Option<&'static Setting> {
 
 /// The effective settings of one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Settings {
     /// `streams.heartbeat.interval.ms`.
     pub heartbeat_interval: Duration,

@@ -9,7 +9,6 @@ use crate::group::{Hard, Soft};
 
 /// A streams group in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Described {
     /// Kafka's name of its state.
     pub state: &'static str,
@@ -29,7 +28,6 @@ pub struct Described {
 
 /// A member in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DescribedMember {
     /// Its id.
     pub id: String,

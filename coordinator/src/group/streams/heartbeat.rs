@@ -34,7 +34,6 @@ const MEMBER_BYTES_MAX: usize = 64 << 10;
 
 /// A member joins, stays or leaves. `None` stands for no change.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Heartbeat {
     /// The id that the member has chosen.
     pub member: String,
@@ -74,7 +73,6 @@ pub struct Heartbeat {
 
 /// The response to a [`Heartbeat`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HeartbeatReply {
     /// The member's epoch.
     pub epoch: i32,
@@ -94,7 +92,6 @@ pub struct HeartbeatReply {
 
 /// A member that answers interactive queries.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Endpoint {
     /// Its host and port.
     pub address: (String, u16),

@@ -29,7 +29,6 @@ const UNRELEASED_TASKS: i8 = 3;
 
 /// One record of a streams group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Record {
     /// The group.
     pub group: Arc<str>,
@@ -39,7 +38,6 @@ pub struct Record {
 
 /// A part of a group; `None` is its tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Change {
     /// The group itself. This tombstone is its last.
     Epochs(Option<Epochs>),
@@ -53,7 +51,6 @@ pub enum Change {
 
 /// The epochs of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Epochs {
     /// Rises when the group needs a new target.
     pub group: i32,
@@ -63,7 +60,6 @@ pub struct Epochs {
 
 /// The client behind a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Member {
     /// Its `group.instance.id`.
     pub instance: Option<String>,
@@ -87,7 +83,6 @@ pub struct Member {
 
 /// The epoch and the tasks of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Current {
     /// The epoch of the last target for which it has revoked everything.
     pub epoch: i32,

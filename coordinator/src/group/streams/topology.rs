@@ -15,7 +15,6 @@ const NAMED_MAX: usize = 3;
 
 /// A topology as its members send it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Topology {
     /// The application's version of it.
     pub epoch: i32,
@@ -25,7 +24,6 @@ pub struct Topology {
 
 /// The processors between topics. Each of its tasks reads one partition number of all its sources.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Subtopology {
     /// The user's topics that it reads.
     pub sources: Vec<String>,
@@ -41,7 +39,6 @@ pub struct Subtopology {
 
 /// A topic that the broker creates for an application.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct InternalTopic {
     /// Its name.
     pub name: String,
@@ -55,7 +52,6 @@ pub struct InternalTopic {
 
 /// Why a member has no tasks, or should end. The numbers are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Status {
     /// The member's topology is older than the group's.
     StaleTopology = 0,
@@ -76,7 +72,6 @@ pub type Notice = (Status, String);
 
 /// A topology, sized by the topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Plan {
     /// The number of tasks of each subtopology, and whether it has state. Empty unless the group is ready.
     pub tasks: BTreeMap<Arc<str>, (i32, bool)>,

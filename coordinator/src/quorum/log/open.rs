@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use engine::env::{Env, File, Open, is_unreadable};
 
 use super::super::facts::Facts;
-use super::super::mutant::Mutant;
 use super::super::types::Entry;
 use super::frame::{is_newer, proves_damage, scan};
 use super::writer::{Placed, Segment, Writer};

@@ -9,8 +9,8 @@ use coordinator::cluster::{
 };
 use coordinator::config::Config;
 use coordinator::controller::{
-    Assignment, Controller, Heartbeat, IsrChange, Loss, Mutant, NewTopic, Past, Reassignment,
-    Registration, Reply, Request, Soft, Why,
+    Assignment, Controller, Heartbeat, IsrChange, Loss, NewTopic, Past, Reassignment, Registration,
+    Reply, Request, Soft, Why,
 };
 use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
 use coordinator::records::snapshot;

@@ -231,7 +231,7 @@ fn a_machine_that_takes_over_gives_everybody_a_whole_time() {
     fixture.wait(Duration::from_secs(4));
     fixture.soft = Soft::default();
     let group = fixture.group.clone().expect("it is there");
-    fixture.soft.take_up(&group, &fixture.config, &fixture.config.times.usual, fixture.now);
+    fixture.soft.take_up(&group, &fixture.config.times.usual, fixture.now);
     assert_eq!(fixture.soft.deadline(), Some(fixture.now.after(Duration::from_secs(5))));
     fixture.wait(Duration::from_secs(5));
     assert_eq!(fixture.group().members().map(|(id, _)| &**id).collect::<Vec<_>>(), ["b"]);

@@ -9,7 +9,7 @@ use coordinator::cluster::links::{Mirror, MirrorState};
 use coordinator::controller::{ElectionKind, LinkChange, Reassignment, Request, Transition};
 use coordinator::group::GroupConfig;
 use coordinator::group::request::Leaver;
-use coordinator::link::{self, COPIER, Ends, GroupOffset, Promotion, Verdict, offset_to_copy};
+use coordinator::link::{COPIER, Ends, GroupOffset, Promotion, Verdict, offset_to_copy};
 use engine::Store;
 use engine::batch::{BatchBuilder, batches, check_trusted};
 use engine::config::LogConfig;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use coordinator::quorum::outbox::Outbound;
 use coordinator::quorum::since::News;
 use coordinator::quorum::types::Decided;
-use coordinator::quorum::{LazySnapshot, Memory, Mutant, OpenError, Options, ProposeError, Quorum};
+use coordinator::quorum::{LazySnapshot, Memory, OpenError, Options, ProposeError, Quorum};
 use engine::env::sim::random::Random;
 use engine::env::sim::{Cut, End, Node, Side, Sim, SimEnv};
 use engine::env::{Env, File, Open, Queue};

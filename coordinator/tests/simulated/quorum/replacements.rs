@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinator::quorum::{ChangeError, Mutant};
+use coordinator::quorum::ChangeError;
 use engine::env::sim::End;
 use engine::env::{Env, Queue};
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use coordinator::quorum::types::Voter;
-use coordinator::quorum::{ChangeError, Mutant, Refusal};
+use coordinator::quorum::{ChangeError, Refusal};
 use engine::env::sim::End;
 
 use super::cluster::Cluster;

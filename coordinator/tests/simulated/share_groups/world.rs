@@ -9,7 +9,7 @@ use coordinator::group::share::state::{Done, Step};
 use coordinator::group::share::window::{
     Acknowledgements, Answer, BatchKind, Demand, Rules, Snapshot, StoredState, Window,
 };
-use coordinator::group::share::{Action, Fault, Mutant, Reply};
+use coordinator::group::share::{Action, Fault, Reply};
 use engine::env::sim::Random;
 use engine::ids::TopicPartition;
 use engine::time::Instant;
@@ -93,7 +93,7 @@ impl World {
 
     fn new(seed: u64) -> World {
         let random = kit::random(seed);
-        let mut config = GroupConfig::default();
+        let config = GroupConfig::default();
         let mut coordinator = Fixture::new(config, &[("t", 1)]);
         coordinator.join("m", &["t"]).unwrap();
         World {

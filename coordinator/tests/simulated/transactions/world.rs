@@ -14,7 +14,7 @@ use coordinator::transaction::request::{
     AddPartitions, Fault, Partitions, Producer, Reply, Request, WriteMarkers,
 };
 use coordinator::transaction::state::{State, Transaction};
-use coordinator::transaction::{Mutant, Soft, TransactionConfig, Transactions};
+use coordinator::transaction::{Soft, TransactionConfig, Transactions};
 use engine::env::sim::Random;
 use engine::ids::{ProducerEpoch, ProducerId};
 use engine::time::Timestamp;

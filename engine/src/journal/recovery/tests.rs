@@ -110,8 +110,7 @@ fn an_unreadable_frame_is_lost_data_wherever_it_is() {
 fn a_loss_is_reported_until_it_is_acknowledged() {
     with_files(&[(HEADER, header(1)), (PART, frame(2, 1))], async |env| {
         for expected in [1, 1, 0] {
-            let outcome =
-                recover(env, "/data".as_ref(), (None, WINDOW_BYTES_MAX), |_| true).await.unwrap();
+            let outcome = recover(env, "/data".as_ref(), WINDOW_BYTES_MAX, |_| true).await.unwrap();
             assert_eq!(outcome.damaged.len(), expected);
             if outcome.replayed.bytes == 0 {
                 acknowledge_loss(env, "/data".as_ref(), &outcome.damaged).await.unwrap();

@@ -53,7 +53,7 @@ impl<'a, E: Env> Output<'a, E> {
     pub async fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
         let (used, len) = (self.last.bytes(), bytes.len() as u64);
         if used > 0 && used + len > self.log.shared.bounds.rewritten_bytes_max {
-            let full = self.last.finish(self.log).await?;
+            let full = self.last.finish().await?;
             self.last =
                 Part::create(self.log, self.last.end..self.span.end, self.index_interval).await?;
             self.full.push(full);
@@ -64,7 +64,7 @@ impl<'a, E: Env> Output<'a, E> {
 
     /// Syncs the last file, and returns all segments in order.
     pub async fn finish(&mut self) -> io::Result<Vec<Rc<Segment<E>>>> {
-        let last = self.last.finish(self.log).await?;
+        let last = self.last.finish().await?;
         Ok(self.full.iter().cloned().chain([last]).collect())
     }
 
@@ -142,7 +142,7 @@ impl<E: Env> Part<E> {
     }
 
     /// Writes what is left and syncs the file. The segment takes the index.
-    async fn finish(&mut self, log: &Inner<E>) -> io::Result<Rc<Segment<E>>> {
+    async fn finish(&mut self) -> io::Result<Rc<Segment<E>>> {
         let size = self.bytes();
         if !self.buffer.is_empty() {
             self.write().await?;

@@ -4,16 +4,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use engine::batch::batches;
-use engine::env::sim::{End, Fault, OpKind, Random, Stream};
+use engine::env::sim::{End, Fault, OpKind, Random, SimEnv, Stream};
 use engine::env::{Env, Queue};
 use engine::ids::Offset;
-use engine::log::{AppendError, Limit, Log, Mutant, OpenError, ReadError};
+use engine::log::{AppendError, Limit, Log, OpenError, ReadError};
 use futures_lite::future::{or, zip};
 
 use super::each_seed;
 use super::promise::{DIR, Invariant, Kept, Promise, broken, ensure, open};
 use super::workload::{Life, World};
-use engine::env::sim::SimEnv;
 
 /// Steps of a life before something goes wrong.
 const STEPS: u64 = 14;

@@ -14,9 +14,7 @@ use engine::env::{Env, Queue};
 use engine::ids::{LeaderEpoch, Offset};
 use engine::journal::{self};
 use engine::log::recovery::cases::Case;
-use engine::log::{
-    AppendError, Bounds, Limit, Log, Mutant, OpenError, Recovered, Shared, WriteBehind,
-};
+use engine::log::{AppendError, Bounds, Limit, Log, OpenError, Recovered, Shared, WriteBehind};
 use engine::store::{IoMode, Routing};
 use engine::{Store, StoreError, StoreOptions};
 

@@ -1,7 +1,8 @@
 //! The effect of settings on data, and the errors reported for refused records.
 
 use engine::batch::{Batch, Header};
-use net::wire::fetch::{self, FetchRequest, FetchResponse};
+use wire::fetch;
+use wire::fetch::{FetchRequest, FetchResponse};
 
 use super::*;
 

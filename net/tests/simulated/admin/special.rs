@@ -1,18 +1,19 @@
 //! Admin operations on special topics and on offsets of missing partitions. A request that allows
 //! no time also gets its true result.
 
-use net::wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse};
-use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
-use net::wire::fetch::{self, FetchRequest, FetchResponse};
-use net::wire::offset_commit::{
+use wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse};
+use wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
+use wire::fetch;
+use wire::fetch::{FetchRequest, FetchResponse};
+use wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
 };
-use net::wire::offset_delete::{
+use wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
     OffsetDeleteResponse,
 };
-use net::wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 use super::*;
 

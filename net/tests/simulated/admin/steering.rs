@@ -1,13 +1,16 @@
 //! The operator's APIs for steering a cluster, as far as one broker can show them.
 
 use engine::env::sim::End;
-use net::wire::alter_partition_reassignments::{self as alter, *};
-use net::wire::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
-use net::wire::describe_quorum::{self, DescribeQuorumRequest, DescribeQuorumResponse};
-use net::wire::elect_leaders::{self, *};
-use net::wire::list_partition_reassignments::*;
-use net::wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use net::wire::update_features::{self, *};
+use wire::alter_partition_reassignments::*;
+use wire::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
+use wire::describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
+use wire::elect_leaders::*;
+use wire::list_partition_reassignments::*;
+use wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use wire::update_features::*;
+use wire::{
+    alter_partition_reassignments as alter, describe_quorum, elect_leaders, update_features,
+};
 
 use super::*;
 

@@ -1,14 +1,14 @@
 //! Transactions as single requests: which are refused, with which errors, and what operators see.
 
 use engine::ids::TopicId;
-use net::wire::add_partitions_to_txn::{
+use wire::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
     AddPartitionsToTxnTransaction,
 };
-use net::wire::describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse};
-use net::wire::end_txn::{EndTxnRequest, EndTxnResponse};
-use net::wire::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
-use net::wire::write_txn_markers::{
+use wire::describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse};
+use wire::end_txn::{EndTxnRequest, EndTxnResponse};
+use wire::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
+use wire::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 

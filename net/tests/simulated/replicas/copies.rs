@@ -6,8 +6,8 @@ use engine::env::Env;
 use engine::env::sim::{End, seeds};
 use engine::ids::{BrokerId, Offset, TopicPartition};
 use futures_lite::future;
-use net::wire::ErrorCode;
 use replication::mutant::CopiesMutant;
+use wire::ErrorCode;
 
 use super::world::{CLIENTS, World};
 use super::{BROKERS, SEEDS, produce_to_all, reassign, set_of_all, set_of_topic};

@@ -1,6 +1,6 @@
 //! A journal has a copy of each batch that waits for a slow device. No writer may bring any number of them.
 
-use net::wire::api_versions::ApiVersionsRequest;
+use wire::api_versions::ApiVersionsRequest;
 
 use super::*;
 

@@ -10,7 +10,7 @@ use super::world::World;
 use super::{BROKERS, SEEDS, each_seed, produce_to_all};
 use net::broker::options::Options;
 use net::broker::storage::log_dirs::{LogDir, LogDirs};
-use net::wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, RequestTopic};
+use wire::alter_replica_log_dirs::{AlterReplicaLogDirsRequest, RequestDir, RequestTopic};
 
 const DIRS: [&str; 2] = ["/data", "/more"];
 

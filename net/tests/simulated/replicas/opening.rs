@@ -4,9 +4,10 @@ use std::path::Path;
 
 use engine::env::sim::{Fault, OpKind, SimDisk};
 use engine::ids::PartitionIndex;
-use net::wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
-use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use net::wire::metadata::{self, MetadataRequest};
+use wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
+use wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use wire::metadata;
+use wire::metadata::MetadataRequest;
 
 use super::*;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use engine::env::sim::SimEnv;
 use net::transport::link::Link;
-use net::wire::fetch::ForgottenTopic;
+use wire::fetch::ForgottenTopic;
 
 use super::costs::{LEADER, commit, create};
 use super::*;

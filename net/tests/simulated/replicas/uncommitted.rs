@@ -2,7 +2,7 @@
 
 use engine::batch::{Producer, Sequence};
 use engine::ids::{ProducerEpoch, ProducerId};
-use net::wire::write_txn_markers::{
+use wire::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use coordinator::controller::{Assignment, NewTopic};
 use engine::ids::PartitionIndex;
 use net::metrics::Stage;
-use net::wire::delete_records::{self, DeleteRecordsRequest};
-use net::wire::offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic};
-use net::wire::offset_delete::{OffsetDeleteRequest, OffsetDeleteRequestTopic};
+use wire::delete_records;
+use wire::delete_records::DeleteRecordsRequest;
+use wire::offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic};
+use wire::offset_delete::{OffsetDeleteRequest, OffsetDeleteRequestTopic};
 
 use super::*;
 

@@ -27,18 +27,18 @@ use engine::wait::Watch;
 use replication::Partition;
 use replication::config::ReplicationConfig;
 
+use config::{Inputs, resolve};
 use net::broker::options::{Options, QuorumOptions};
 use net::broker::shard::mesh::Ends;
 use net::broker::shard::{Shard, isr};
 use net::broker::storage::log_dirs::{LogDir, LogDirs};
-use net::config::{Inputs, resolve};
 use net::env::sim::SimNet;
 use net::env::{LANE_LEN_MAX, mesh};
 use net::process::node;
 use net::replica::follower;
 use net::transport::link::{Link, ResponseFrame};
-use net::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
-use net::wire::{ErrorCode, Records, Request as WireRequest};
+use wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
+use wire::{ErrorCode, Records, Request as WireRequest};
 
 pub const CLIENTS: u16 = 9_092;
 pub const PEERS: u16 = 9_093;

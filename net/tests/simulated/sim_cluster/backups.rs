@@ -6,16 +6,16 @@ use coordinator::cluster::tiers::READ_ONLY;
 use engine::batch::batches;
 use engine::env::sim::End;
 use engine::ids::TopicId;
-use net::wire::alter_configs::{
+use tiering::keys::{Area, Keys};
+use tiering::restore::Seal;
+use wire::alter_configs::{
     Change, ChangedEntry, DELETE, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
-use net::wire::restore::{
+use wire::restore::{
     CleanBucketRequest, CleanBucketResponse, ListStoredTopicsRequest, ListStoredTopicsResponse,
     RestoreTopicRequest, RestoreTopicResponse,
 };
-use net::wire::{ErrorCode, list_offsets};
-use tiering::keys::{Area, Keys};
-use tiering::restore::Seal;
+use wire::{ErrorCode, list_offsets};
 
 use super::bucket::State;
 use super::client::ClusterClient;

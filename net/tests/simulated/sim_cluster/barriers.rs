@@ -6,7 +6,7 @@ use std::time::Duration;
 use engine::env::sim::End;
 use engine::ids::BrokerId;
 use net::env::sim::Barrier;
-use net::wire::ErrorCode;
+use wire::ErrorCode;
 
 use super::consumer::read_whole;
 use super::machine::Machine;

@@ -210,7 +210,6 @@ impl Store {
                 objects.remove(&key);
                 self.deleted.borrow_mut().push(key);
             }
-            other => panic!("the store does not know {other:?}"),
         }
         Ok(answer)
     }

@@ -10,13 +10,13 @@ use engine::env::{Env, Queue};
 use engine::ids::PartitionIndex;
 use engine::time::Instant;
 use engine::wait::Watch;
-use net::wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use net::wire::join_group::{
+use wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use wire::join_group::{
     JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse, JoinGroupResponseMember,
 };
-use net::wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity};
-use net::wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse};
-use net::wire::{Array, ErrorCode};
+use wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity};
+use wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse};
+use wire::{Array, ErrorCode};
 
 use super::group_member::{Answered, GroupMember};
 use super::groups::{HEARTBEAT, MAX_WAIT, Mishap, REBALANCE, between, mishap};

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use engine::ids::TopicId;
-use net::history::{Event, History, Op};
-use net::wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
+use history::{Event, History, Op};
+use wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
 
 use super::line::{Client, Come, Line, Stop, gone};
 use super::oracle::{Broken, Invariant, Place, Tag};

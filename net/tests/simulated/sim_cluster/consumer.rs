@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::wait::Watch;
-use net::history::Op;
-use net::wire::ErrorCode;
-use net::wire::fetch::{FetchRequest, FetchResponse, RequestPartition, RequestTopic};
-use net::wire::list_offsets::{
+use history::Op;
+use wire::ErrorCode;
+use wire::fetch::{FetchRequest, FetchResponse, RequestPartition, RequestTopic};
+use wire::list_offsets::{
     ListOffsetsRequest, ListOffsetsResponse, RequestPartition as AskedPartition,
     RequestTopic as AskedTopic,
 };

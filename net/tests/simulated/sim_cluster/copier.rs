@@ -11,25 +11,23 @@ use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence};
 use engine::ids::{ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
 use engine::wait::Watch;
-use net::wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use net::wire::add_partitions_to_txn::{
+use wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use wire::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
 };
-use net::wire::end_txn::{EndTxnRequest, EndTxnResponse};
-use net::wire::find_coordinator::{
-    FindCoordinatorRequest, FindCoordinatorResponse, GROUP, TRANSACTION,
-};
-use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use net::wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
-use net::wire::offset_fetch::{
+use wire::end_txn::{EndTxnRequest, EndTxnResponse};
+use wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse, GROUP, TRANSACTION};
+use wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
+use wire::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
 };
-use net::wire::produce::{self, ProduceRequest, ProduceResponse};
-use net::wire::txn_offset_commit::{
+use wire::produce::{ProduceRequest, ProduceResponse};
+use wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
 };
-use net::wire::{ErrorCode, Records};
+use wire::{ErrorCode, Records, produce};
 
 use super::client::ClusterClient;
 use super::consumer::fetch;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use engine::env::sim::Node;
 use engine::wait::Watch;
-use net::wire::ErrorCode;
-use net::wire::fetch::{FetchRequest, FetchResponse, RequestPartition, RequestTopic};
-use net::wire::metadata::{self, MetadataRequest, MetadataResponse};
+use wire::fetch::{FetchRequest, FetchResponse, RequestPartition, RequestTopic};
+use wire::metadata::{MetadataRequest, MetadataResponse};
+use wire::{ErrorCode, metadata};
 
 use super::client::ClusterClient;
 use super::consumer::read_whole;

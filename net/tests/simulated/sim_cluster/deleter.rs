@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use engine::ids::PartitionIndex;
-use net::wire::ErrorCode;
-use net::wire::delete_records::{self, DeleteRecordsRequest, DeleteRecordsResponse};
-use net::wire::list_offsets::{self, ListOffsetsRequest, ListOffsetsResponse};
+use wire::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
+use wire::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+use wire::{ErrorCode, delete_records, list_offsets};
 
 use super::line::{Come, gone};
 use super::operator::{Operator, PARTITIONS, TOPIC};

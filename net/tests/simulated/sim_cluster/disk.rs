@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
+use config::topic::effective;
 use coordinator::cluster::Topic;
 use engine::Store;
 use engine::batch::Header;
 use engine::ids::{Offset, PartitionIndex, TopicPartition};
 use engine::log::{Limit, Log};
 use net::broker::storage::log_dirs::partition_dir;
-use net::config::topic::effective;
 
 use super::machine::Machine;
 

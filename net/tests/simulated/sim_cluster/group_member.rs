@@ -7,20 +7,20 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use coordinator::cluster::names::OFFSETS_TOPIC;
 use coordinator::group::partition_of;
 use engine::env::Env;
 use engine::time::Instant;
-use net::hosted::groups::OFFSETS_TOPIC;
-use net::wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse, GROUP};
-use net::wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
-use net::wire::offset_commit::{
+use wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse, GROUP};
+use wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
+use wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
 };
-use net::wire::offset_fetch::{
+use wire::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
 };
-use net::wire::{Array, ErrorCode};
+use wire::{Array, ErrorCode};
 
 use super::client::ClusterClient;
 use super::consumer::fetch;

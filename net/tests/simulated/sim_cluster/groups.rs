@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use engine::env::sim::{Node, Random};
 use engine::wait::Watch;
-use net::wire::ErrorCode;
-use net::wire::consumer_group_describe::{
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
-};
-use net::wire::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
+use wire::ErrorCode;
+use wire::consumer_group_describe::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
+use wire::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
 
 use super::consumer::list;
 use super::group_member::GroupMember;

@@ -7,13 +7,13 @@ use std::time::Duration;
 use coordinator::cluster::acl::Operation::{
     self, Alter, AlterConfigs, Create, Delete, Describe, Read, Write,
 };
-use net::hosted::groups::OFFSETS_TOPIC;
-use net::wire::ErrorCode;
-use net::wire::alter_acls::{AclCreation, CreateAclsRequest, CreateAclsResponse};
-use net::wire::sasl::{
+use coordinator::cluster::names::OFFSETS_TOPIC;
+use security::Connector;
+use wire::ErrorCode;
+use wire::alter_acls::{AclCreation, CreateAclsRequest, CreateAclsResponse};
+use wire::sasl::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use security::Connector;
 
 use super::client::ClusterClient;
 use super::copier::{COPY, GROUP_ID};

@@ -11,12 +11,12 @@ use engine::env::sim::Node;
 use engine::ids::{BrokerId, Offset, ProducerEpoch, ProducerId};
 use engine::wait::Watch;
 use net::cluster::controller_client::Controllers;
-use net::wire::delete_records::{self, DeleteRecordsRequest, DeleteRecordsResponse};
-use net::wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
-use net::wire::describe_producers::{self, DescribeProducersRequest, DescribeProducersResponse};
-use net::wire::fetch::{self, FetchRequest, FetchResponse};
-use net::wire::produce::{self, ProduceRequest, ProduceResponse};
-use net::wire::{ErrorCode, Records};
+use wire::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
+use wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+use wire::describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
+use wire::fetch::{FetchRequest, FetchResponse};
+use wire::produce::{ProduceRequest, ProduceResponse};
+use wire::{ErrorCode, Records, delete_records, describe_producers, fetch, produce};
 
 use super::groups::between;
 use super::identities::{INTRUDER, NODE, connector, log_in};

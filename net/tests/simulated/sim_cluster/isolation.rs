@@ -6,11 +6,11 @@ use std::time::Duration;
 use coordinator::quorum;
 use engine::env::sim::seeds;
 use futures_lite::future;
-use net::wire::ErrorCode;
+use wire::ErrorCode;
 
+use super::Setup;
 use super::scenarios::{create, is_up};
 use super::world::World;
-use super::{Mutant, Setup};
 
 /// Enough for an election, and for a session to expire after it.
 const SETTLING: Duration = Duration::from_secs(2);

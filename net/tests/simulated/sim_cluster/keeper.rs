@@ -8,8 +8,8 @@ use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, batches};
 use engine::ids::{ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
 use engine::wait::Watch;
-use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use net::wire::{ErrorCode, Records, delete_records, fetch, list_offsets, produce};
+use wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use wire::{ErrorCode, Records, delete_records, fetch, list_offsets, produce};
 
 use super::client::ClusterClient;
 use super::line::{Come, Line, gone};

@@ -23,8 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordinator::cluster::names::OFFSETS_TOPIC;
 use engine::time::Instant;
-use net::hosted::groups::OFFSETS_TOPIC;
 
 use super::oracle::{Invariant, Kept, Place, broken};
 use super::watcher::Registry;

@@ -11,7 +11,7 @@ use engine::env::Env;
 use engine::env::sim::{Random, SimEnv};
 use futures_lite::future;
 use net::env::{NetEnv, Stream};
-use net::wire::{ErrorCode, FRAME_LEN_BYTES, Message, Request, decode_response, encode_request};
+use wire::{ErrorCode, FRAME_LEN_BYTES, Message, Request, decode_response, encode_request};
 
 use super::identities::{log_in, password};
 use super::oracle::{Broken, Invariant, Oracle};

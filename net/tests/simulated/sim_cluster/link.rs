@@ -15,12 +15,13 @@ use engine::env::Env;
 use engine::env::sim::{Node, Random};
 use engine::wait::Watch;
 use futures_lite::future;
-use net::wire::consumer_group_heartbeat::{
+use wire::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
-use net::wire::links::{self, AlterLinkRequest, AlterLinkResponse};
-use net::wire::{
-    ErrorCode, Records, create_topics, fetch, list_offsets, offset_commit, offset_fetch, produce,
+use wire::links::{AlterLinkRequest, AlterLinkResponse};
+use wire::{
+    ErrorCode, Records, create_topics, fetch, links, list_offsets, offset_commit, offset_fetch,
+    produce,
 };
 
 use super::client::ClusterClient;
@@ -59,7 +60,7 @@ struct Both {
 
 impl Link {
     pub fn new(node: impl Fn() -> Node, random: &Random) -> Link {
-        let mut numbers = Numbers::draw(random, None, None);
+        let mut numbers = Numbers::draw(random, None);
         numbers.cluster = SOURCE;
         numbers.single = Some(Limits::draw(random));
         numbers.settings = &[("offsets.topic.num.partitions", "1")];

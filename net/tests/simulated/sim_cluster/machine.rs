@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use config::{Inputs, Resolved, resolve};
 use coordinator::cluster::{ClusterId, DirectoryId, Incarnation};
 use coordinator::controller::{Loss, Past};
 use coordinator::group::consumer::Times;
@@ -18,7 +19,6 @@ use engine::store::Routing;
 use engine::wait::Watch;
 use net::broker::options::{Options, QuorumOptions};
 use net::broker::shard::mesh::Ends;
-use net::config::{Inputs, Resolved, resolve};
 use net::env::sim::SimNet;
 use net::env::{LANE_LEN_MAX, NetEnv, mesh};
 use net::metrics::Metrics;
@@ -27,9 +27,9 @@ use security::Security;
 
 use super::bucket::SimBucket;
 use super::groups::{ASSIGNMENT_INTERVAL, GroupNumbers, HEARTBEAT};
+use super::identities;
 use super::single::Limits;
 use super::tiers::TierNumbers;
-use super::{Mutant, identities};
 
 /// Where clients come in …
 pub const CLIENT_PORT: u16 = 9092;

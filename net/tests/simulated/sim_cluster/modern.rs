@@ -8,8 +8,8 @@ use std::time::Duration;
 use engine::ids::TopicId;
 use engine::time::Instant;
 use engine::wait::Watch;
-use net::wire::ErrorCode;
-use net::wire::consumer_group_heartbeat::{
+use wire::ErrorCode;
+use wire::consumer_group_heartbeat::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
 

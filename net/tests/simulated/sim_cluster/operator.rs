@@ -8,17 +8,17 @@ use std::time::Duration;
 use engine::batch::{BatchBuilder, NewRecord};
 use engine::env::sim::{End, Random};
 use engine::ids::BrokerId;
-use net::wire::alter_configs::{
+use wire::alter_configs::{
     Change, ChangedEntry, DELETE, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     SET,
 };
-use net::wire::describe_configs::{
+use wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse, RESOURCE_BROKER, RESOURCE_TOPIC,
     RequestResource,
 };
-use net::wire::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse, TopicPartitions};
-use net::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
-use net::wire::{ErrorCode, Records};
+use wire::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse, TopicPartitions};
+use wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
+use wire::{ErrorCode, Records};
 
 use super::client::ClusterClient;
 use super::line::{Come, Stop, gone};

@@ -1,8 +1,8 @@
 //! Faults of the bucket that last: one kind of request fails, or requests fail slowly.
 
-use net::wire::health::{DescribeHealthRequest, DescribeHealthResponse};
 use tiering::bucket::Operation;
 use tiering::keys::Area;
+use wire::health::{DescribeHealthRequest, DescribeHealthResponse};
 
 use super::bucket::{LATE_MAX, State};
 use super::client::ClusterClient;

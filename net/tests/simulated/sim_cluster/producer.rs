@@ -9,10 +9,10 @@ use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence};
 use engine::ids::{ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
 use engine::wait::Watch;
-use net::history::Op;
-use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use net::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
-use net::wire::{ErrorCode, Records};
+use history::Op;
+use wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
+use wire::{ErrorCode, Records};
 
 use super::client::ClusterClient;
 use super::line::{Come, Line, gone};

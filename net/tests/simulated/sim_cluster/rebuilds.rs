@@ -10,7 +10,7 @@ use coordinator::metadata::rebuild::Survivor;
 use coordinator::quorum::Options;
 use engine::env::sim::End;
 use engine::ids::BrokerId;
-use net::wire::describe_configs::RESOURCE_BROKER;
+use wire::describe_configs::RESOURCE_BROKER;
 
 use super::machine::{Machine, Role};
 use super::operator::Operator;

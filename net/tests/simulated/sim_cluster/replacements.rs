@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use engine::env::sim::{End, SimEnv};
 use net::transport::link::Link;
-use net::wire::describe_quorum::{
+use wire::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, RequestPartition, RequestTopic,
 };
-use net::wire::quorum_change::{NewVoter, QuorumChangeRequest, QuorumChangeResponse};
+use wire::quorum_change::{NewVoter, QuorumChangeRequest, QuorumChangeResponse};
 
 use super::identities::{NODE, connector};
 use super::machine::{CONTROL_PORT, Machine};

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 use std::net::SocketAddr;
 
-use net::wire::ErrorCode;
-use net::wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse, GROUP};
-use net::wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
+use wire::ErrorCode;
+use wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse, GROUP};
+use wire::metadata::{MetadataRequest, MetadataResponse, RequestTopic};
 
 use super::client::ClusterClient;
 use super::line::{Client, Come, Line, gone};

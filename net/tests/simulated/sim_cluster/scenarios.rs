@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::cluster::Topic;
+use coordinator::cluster::names::OFFSETS_TOPIC;
 use coordinator::image::Image;
 use engine::batch::{BatchBuilder, Codec, NewRecord, Producer, Sequence};
 use engine::env::Env;
@@ -11,28 +12,26 @@ use engine::env::sim::End;
 use engine::ids::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
 use net::broker::partitions::retries::RetryMutant;
-use net::hosted::groups::OFFSETS_TOPIC;
-use net::wire::alter_configs::{
+use wire::alter_configs::{
     Change, ChangedEntry, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, SET,
 };
-use net::wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic};
-use net::wire::describe_topic_partitions::{
+use wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestTopic};
+use wire::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
 };
-use net::wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
-use net::wire::offset_commit::{
+use wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
+use wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
 };
-use net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic, OffsetFetchResponse};
-use net::wire::{ErrorCode, describe_topic_partitions, list_offsets};
+use wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic, OffsetFetchResponse};
+use wire::{ErrorCode, describe_topic_partitions, list_offsets};
 
-use super::Setup;
 use super::line::{Client, Line, Stop};
 use super::machine::{CLIENT_PORT, Role};
 use super::oracle::Place;
-use super::producer;
 use super::world::{TOPICS, World};
+use super::{Setup, producer};
 
 /// Three running controllers, and brokers 1–3, which are not started.
 fn world() -> World {
@@ -196,7 +195,7 @@ fn a_topic_is_made_and_described_while_a_broker_is_down() {
         let response: DescribeTopicPartitionsResponse<'_> = good(answer.read());
         let topic = response.topics.first().expect("one topic");
         let partition = topic.partitions.first().expect("one partition");
-        let sorted = |of: &net::wire::Array<'_, i32>| {
+        let sorted = |of: &wire::Array<'_, i32>| {
             let mut all: Vec<i32> = of.iter().collect();
             all.sort_unstable();
             all

@@ -11,16 +11,16 @@ use engine::env::sim::Node;
 use engine::time::Instant;
 use engine::wait::Watch;
 use futures_lite::future;
-use net::wire::alter_configs::{
+use wire::alter_configs::{
     Change, ChangedEntry, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, SET,
 };
-use net::wire::describe_configs::RESOURCE_GROUP;
-use net::wire::share_fetch::{
+use wire::describe_configs::RESOURCE_GROUP;
+use wire::share_fetch::{
     AcknowledgementBatch, RECORD_LIMIT, RequestPartition, RequestTopic, ShareAcknowledgeRequest,
     ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
 };
-use net::wire::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use net::wire::{Array, ErrorCode};
+use wire::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use wire::{Array, ErrorCode};
 
 use super::client::ClusterClient;
 use super::consumer::list;

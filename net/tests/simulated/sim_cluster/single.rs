@@ -16,10 +16,8 @@ use engine::ids::TopicId;
 use engine::wait::Watch;
 use net::broker::options::Options;
 use net::broker::storage::log_dirs::{LogDir, LogDirs};
-use net::wire::ErrorCode;
-use net::wire::create_topics::{
-    CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic,
-};
+use wire::ErrorCode;
+use wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic};
 
 use self::consumer::{consume, read_whole};
 use self::producer::{Task, produce};

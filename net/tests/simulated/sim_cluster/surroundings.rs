@@ -7,7 +7,7 @@ use std::time::Duration;
 use engine::env::sim::End;
 use engine::ids::{BrokerId, PartitionIndex, TopicPartition};
 use futures_lite::future;
-use net::wire::list_offsets;
+use wire::list_offsets;
 
 use super::client::ClusterClient;
 use super::identities::NODE;

@@ -15,12 +15,12 @@ use engine::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use engine::wait::Watch;
 use futures_lite::future;
 use net::broker::options::Options;
-use net::wire::delete_topics::DeleteTopicsRequest;
-use net::wire::elect_leaders::ElectLeadersRequest;
-use net::wire::restore::{RestoreTopicRequest, RestoreTopicResponse};
-use net::wire::{ErrorCode, list_offsets};
 use tiering::keys::Keys;
 use tiering::remote::{Access, Remote};
+use wire::delete_topics::DeleteTopicsRequest;
+use wire::elect_leaders::ElectLeadersRequest;
+use wire::restore::{RestoreTopicRequest, RestoreTopicResponse};
+use wire::{ErrorCode, list_offsets};
 
 use super::bucket::{LATE_MAX, SimBucket, State, Store};
 use super::client::ClusterClient;
@@ -98,7 +98,7 @@ pub struct Tiers {
 impl Tiers {
     pub fn new(sim: &Sim, numbers: TierNumbers) -> Tiers {
         let random = sim.workload(STREAM.into());
-        let mut of_heir = Numbers::draw(&random, None, None);
+        let mut of_heir = Numbers::draw(&random, None);
         (of_heir.cluster, of_heir.single, of_heir.tiers) =
             ("heir", Some(Limits::draw(&random)), Some(numbers));
         Tiers {

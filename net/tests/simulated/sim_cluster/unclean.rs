@@ -7,9 +7,9 @@ use coordinator::image::Image;
 use engine::batch::batches;
 use engine::env::sim::{End, seeds};
 use engine::ids::{BrokerId, PartitionIndex};
-use net::wire::ErrorCode;
-use net::wire::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse, UNCLEAN};
 use replication::mutant::CutMutant;
+use wire::ErrorCode;
+use wire::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse, UNCLEAN};
 
 use super::client::ClusterClient;
 use super::keeper::batch;

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::cluster::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use coordinator::cluster::tiers::is_tiered;
 use coordinator::image::Image;
 use engine::env::Queue;
@@ -14,14 +15,10 @@ use engine::env::sim::{End, Node, Random, Sim, seeds};
 use engine::ids::{BrokerId, TopicId};
 use engine::wait::Watch;
 use futures_lite::future;
+use history::{History, Op};
 use net::env::sim::SimNet;
-use net::history::{History, Op};
-use net::hosted::groups::OFFSETS_TOPIC;
-use net::hosted::transactions::TRANSACTIONS_TOPIC;
-use net::wire::ErrorCode;
-use net::wire::create_topics::{
-    CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic,
-};
+use wire::ErrorCode;
+use wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse, RequestConfig, RequestTopic};
 
 use super::bucket::State;
 use super::client::ClusterClient;

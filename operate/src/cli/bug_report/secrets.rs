@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
-use net::config::{properties, trust, typos};
-
-use crate::admin::read_settings;
+use client::admin::read_settings;
+use config::{properties, trust, typos};
 
 /// The secret values, the longest first.
 pub(super) struct Secrets(Vec<String>);

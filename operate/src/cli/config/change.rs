@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use net::config::{dynamic, trust};
+use client::admin::{Admin, Alter, Config, Resource};
+use config::{dynamic, trust};
 use serde_json::json;
 
 use super::{Subject, explained};
-use crate::admin::{Admin, Alter, Config, Resource};
 use crate::cli::Outcome;
 use crate::cli::output::{Confirm, list, progress};
 
@@ -150,6 +150,6 @@ pub(super) fn unset(of: &Subject, confirm: Confirm, mut names: Vec<&str>) -> Out
     of.connection.show(&json!({ "changed": names, "not_set": not_set }), plan + &lines.join("\n"))
 }
 
-fn with_advice(error: &crate::admin::Error) -> String {
+fn with_advice(error: &client::admin::Error) -> String {
     error.advice().map_or(error.to_string(), |advice| format!("{error}\n  {advice}"))
 }

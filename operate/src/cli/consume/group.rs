@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use client::admin::{Admin, GroupMember, TopicPartition};
+
 use super::membership::{self, Membership};
 use super::sink::Sink;
 use super::{Cursor, IDLE_WAIT, Line, Position};
-use crate::admin::{Admin, GroupMember, TopicPartition};
 use crate::cli::{Outcome, output};
 
 /// The time between two commits.

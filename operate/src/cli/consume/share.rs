@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use client::admin::{Admin, Delivery, ShareMember};
+
 use super::membership::{self, Membership, TICK};
 use super::sink::Sink;
 use super::{IDLE_WAIT, Line};
-use crate::admin::{Admin, Delivery, ShareMember};
 use crate::cli::{Outcome, output};
 
 /// Most records of one fetch.
@@ -85,7 +86,7 @@ impl Consumer<'_> {
     }
 }
 
-fn warn_of_repeats(delivery: &Delivery, error: crate::admin::Error) {
+fn warn_of_repeats(delivery: &Delivery, error: client::admin::Error) {
     output::note(format!("{}: printed records may be delivered again: {error}.", delivery.id));
 }
 

@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use ::config::units::plural;
+use client::admin::{Admin, Config, Error, OffsetSpec, Resource, Result, To, Topic, check};
 use coordinator::cluster::links::Link;
 use engine::batch::MAGIC;
 use engine::config::{self, EngineLimits, LogOverrides};
-use net::wire::Records;
-use net::wire::fetch::{FetchRequest, RequestPartition, RequestTopic};
-use net::wire::scram_credentials::DescribeUserScramCredentialsRequest;
 use security::allowlist::{self, Allowlist};
 use serde::Serialize;
 use serde_json::json;
+use wire::Records;
+use wire::fetch::{FetchRequest, RequestPartition, RequestTopic};
+use wire::scram_credentials::DescribeUserScramCredentialsRequest;
 
-use crate::admin::{Admin, Config, Error, OffsetSpec, Resource, Result, To, Topic, check};
 use crate::cli::output::{list, progress, table};
 use crate::cli::{Connection, Outcome};
 use crate::link::topics;
-use crate::units::plural;
 
 /// Position of a batch's format.
 const MAGIC_AT: usize = 16;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use client::admin::{Admin, LinkStatus, MirrorStatus};
+use config::units;
 use coordinator::cluster::links::MirrorState;
 use serde_json::{Value, json};
 
-use crate::admin::{Admin, LinkStatus, MirrorStatus};
 use crate::cli::output::{or_dash, printable, progress, table};
 use crate::cli::{Connection, Outcome};
-use crate::units;
 
 /// The width of a topic's bar, in characters.
 const BAR: usize = 20;

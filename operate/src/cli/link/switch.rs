@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use client::admin;
+use client::admin::{Admin, FAILED, LinkStatus, MirrorStatus, STRANDED, StrandedGroup};
+use config::units;
+use config::units::plural;
 use coordinator::cluster::links::{Link, MirrorState, Note};
 use coordinator::controller::Transition;
 use coordinator::link::QUIET;
 use serde_json::{Value, json};
 
-use crate::admin::{self, Admin, FAILED, LinkStatus, MirrorStatus, STRANDED, StrandedGroup};
 use crate::cli::output::{Confirm, DRY_RUN, list, or_dash, printable, progress, table};
 use crate::cli::{Connection, Outcome};
-use crate::units::{self, plural};
 
 /// The time between two looks at a promotion.
 const PAUSE: Duration = Duration::from_millis(50);

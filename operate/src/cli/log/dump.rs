@@ -3,11 +3,11 @@
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 
+use client::admin::DECODED_BYTES_MAX;
 use engine::batch::{Batch, RecordFault};
 use serde_json::{Value, json};
 
 use super::{Selection, describe};
-use crate::admin::DECODED_BYTES_MAX;
 use crate::cli::output::{self, Format};
 use crate::cli::records::Bytes;
 use crate::cli::{Connection, Exit, Outcome};

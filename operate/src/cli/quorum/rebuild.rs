@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use config::units;
+use config::units::plural;
 use coordinator::cluster::{Cluster, Partition};
 use coordinator::metadata::rebuild::Survivor;
 use coordinator::quorum::Options;
@@ -17,7 +19,6 @@ use security::Connector;
 use crate::cli::Outcome;
 use crate::cli::output::{self, Confirm, DRY_RUN, list};
 use crate::cli::settings::Flags;
-use crate::units::{self, plural};
 
 /// Most partitions that are named in one list.
 const NAMED_MAX: usize = 20;

@@ -1,15 +1,15 @@
 //! `ringbolt topic alter`: more partitions, or another replication factor.
 
-use net::wire::ErrorCode;
-use net::wire::create_partitions::{self, CreatePartitionsRequest};
+use ::config::units::plural;
+use client::admin::{Admin, Resource, check};
+use wire::create_partitions::CreatePartitionsRequest;
+use wire::{ErrorCode, create_partitions};
 
 use super::{find, settled, show};
-use crate::admin::{Admin, Resource, check};
 use crate::balance::plan::Plan;
 use crate::cli::balance::Pace;
 use crate::cli::output::{note, progress};
 use crate::cli::{Connection, Outcome, config};
-use crate::units::plural;
 
 #[derive(clap::Args, Debug)]
 #[command(group = clap::ArgGroup::new("change").required(true))]

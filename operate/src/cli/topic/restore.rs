@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use client::admin;
+use client::admin::{Admin, OffsetSpec, Restore, StoredTopic, TopicPartition};
+use config::units::{bytes, plural, time};
 use serde_json::json;
 use tiering::keys::Keys;
 
-use crate::admin::{self, Admin, OffsetSpec, Restore, StoredTopic, TopicPartition};
 use crate::cli::output::{Confirm, DRY_RUN, list, or_dash, printable, progress, table};
 use crate::cli::{Connection, Exit, Outcome};
-use crate::units::{bytes, plural, time};
 
 /// How long a broker may take to read the seals of one topic, and to copy its manifests.
 const PATIENCE: Duration = Duration::from_secs(600);

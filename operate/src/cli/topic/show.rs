@@ -1,11 +1,11 @@
 //! `ringbolt topic list` and `describe`.
 
+use ::config::units::{bytes, count, plural};
+use client::admin::{Admin, OffsetSpec, Resource, TierBytes, Topic, health, health_with};
 use serde_json::json;
 
-use crate::admin::{Admin, OffsetSpec, Resource, TierBytes, Topic, health, health_with};
 use crate::cli::output::{list, or_dash, progress, table};
 use crate::cli::{Connection, Outcome, config, status};
-use crate::units::{bytes, count, plural};
 
 /// The settings that are shown even where the topic does not set them.
 const VITAL: [&str; 4] =

@@ -145,7 +145,7 @@ pub const HEALING: &[Metric] = &[
     Metric {
         name: "ringbolt_clock_timestamp_seconds",
         help: "The time by the clock of this node's machine, in seconds since 1970.",
-        read: |_, out| out.one((crate::units::now() / 1_000) as f64),
+        read: |_, out| out.one((config::units::now() / 1_000) as f64),
         alerts: &[Alert {
             name: "ClockWrong",
             query: "abs(@ - timestamp(@)) > 30",

@@ -1,11 +1,11 @@
 //! The metrics about links. A cluster without links has none of their series.
 
+use config::units;
 use coordinator::cluster::links::MirrorState;
 use net::metrics::links::Progress;
 
 use crate::metrics::row::{Alert, Metric, PLAIN};
 use crate::metrics::snapshot::Snapshot;
-use crate::units;
 
 /// For each link, a figure over the mirror partitions that this broker leads.
 fn by_link<T>(node: &Snapshot, figure: impl Fn(&[Progress]) -> Option<T>) -> Vec<(String, T)> {

@@ -39,7 +39,7 @@ var (
 	history    *History
 )
 
-// Line is one of net/src/history.rs.
+// Line is one of perf/history/src/lib.rs.
 type Line struct {
 	Op        string `json:"op"`
 	Client    string `json:"client"`

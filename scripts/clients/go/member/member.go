@@ -19,7 +19,7 @@ const (
 	Work      = 10 * time.Millisecond
 )
 
-// line is one of net/src/history.rs, with a few fields that only group_judge.py reads.
+// line is one of perf/history/src/lib.rs, with a few fields that only group_judge.py reads.
 type line struct {
 	Op         string `json:"op"`
 	Client     string `json:"client"`

@@ -8,10 +8,8 @@ use engine::env::Env;
 use engine::ids::TopicId;
 use engine::time::Instant;
 use engine::wait::Watch;
-use net::wire::ErrorCode;
-use net::wire::fetch::{
-    FetchRequest, FetchResponse, RequestPartition, RequestTopic, ResponsePartition,
-};
+use wire::ErrorCode;
+use wire::fetch::{FetchRequest, FetchResponse, RequestPartition, RequestTopic, ResponsePartition};
 
 use super::{TOPICS, Topics};
 use crate::sim_cluster::batches::read_batches;

@@ -8,9 +8,9 @@ use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence};
 use engine::ids::{ProducerEpoch, ProducerId, TopicId};
 use engine::time::Timestamp;
 use engine::wait::Watch;
-use net::wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use net::wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
-use net::wire::{ErrorCode, Records};
+use wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
+use wire::{ErrorCode, Records};
 
 use super::{TOPICS, Topics};
 use crate::sim_cluster::line::{Client, Come, Line, gone};
