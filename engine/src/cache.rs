@@ -258,7 +258,7 @@ impl<E: Env> Cache<E> {
                     pages.populate();
                     Some(pages)
                 };
-                cache.spare.replace(cache.env.apart(prepare).await);
+                cache.spare.replace(cache.env.spawn_blocking(prepare).await);
                 cache.is_preparing.set(false);
             });
         }

@@ -348,8 +348,8 @@ pub trait Env: Clone + 'static {
     }
     /// Runs work that would stall the shard for more than a turn on one of its blocking threads.
     /// They are few: see [`crate::log::Shared::aside`]. Started work runs to
-    /// its end, even if the caller stops waiting: see [`crate::wait::Turn::apart`].
-    fn apart<T: Send + 'static>(
+    /// its end, even if the caller stops waiting: see [`crate::wait::Turn::spawn_blocking`].
+    fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T>;

@@ -331,17 +331,17 @@ impl Turns {
 impl Turn {
     /// Spends the turn on work for a blocking thread. That work cannot be cancelled, so the turn lasts
     /// until its end, even if the caller stops waiting. Callers that leave would take all threads otherwise.
-    pub async fn apart<E: Env, T: Send + 'static>(
+    pub async fn spawn_blocking<E: Env, T: Send + 'static>(
         self,
         env: &E,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        apart_holding(env, self, work).await
+        spawn_blocking_holding(env, self, work).await
     }
 }
 
 /// Runs `work` on a blocking thread, and drops `guard` when it has ended.
-async fn apart_holding<E: Env, T: Send + 'static>(
+async fn spawn_blocking_holding<E: Env, T: Send + 'static>(
     env: &E,
     guard: impl Sized + 'static,
     work: impl FnOnce() -> T + Send + 'static,
@@ -349,7 +349,7 @@ async fn apart_holding<E: Env, T: Send + 'static>(
     let done = Rc::new((Watch::new(0), Cell::new(None)));
     let (its_env, its_done) = (env.clone(), done.clone());
     env.spawn(Queue::Request, async move {
-        its_done.1.set(Some(its_env.apart(work).await));
+        its_done.1.set(Some(its_env.spawn_blocking(work).await));
         its_done.0.raise(1);
         drop(guard);
     });
@@ -424,7 +424,8 @@ mod tests {
             (sim.node(), Turns::new(1), std::sync::mpsc::channel());
         let env = node.env();
         let ended = node.run(async {
-            let left = poll_once(turns.take().await.apart(&env, move || worked.send(()))).await;
+            let left =
+                poll_once(turns.take().await.spawn_blocking(&env, move || worked.send(()))).await;
             assert!(left.is_none());
             turns.take().await;
             has_worked.try_recv()

@@ -184,7 +184,7 @@ pub(super) async fn photograph<E: Env, S: Memory>(
 ) -> io::Result<()> {
     let meta = state.meta();
     let body: Rc<[u8]> = match memory.sendable_snapshot() {
-        Some(snapshot) => env.apart(snapshot).await.into(),
+        Some(snapshot) => env.spawn_blocking(snapshot).await.into(),
         None => memory.snapshot()().into(),
     };
     if ended.is_closed() || state.restored.get() > end_of(&meta) {

@@ -279,7 +279,10 @@ impl Env for RealEnv {
         line::set_group(group);
     }
 
-    async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+    async fn spawn_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
         self.0.startup.pools.compute.run(work).await
     }
 

@@ -252,7 +252,10 @@ impl Env for SimEnv {
     }
 
     /// The work runs in one step, after a delay.
-    async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+    async fn spawn_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
         let pause = Duration::from_micros(self.0.executor.draw(APART_MICROS_MAX));
         self.sleep_until(self.now().after(pause)).await;
         work()

@@ -66,7 +66,7 @@ impl<E: Env> Shared<E> {
         prepare: impl FnOnce() -> W,
     ) -> T {
         let permit = self.aside[kind as usize].acquire(env.task_group()).await;
-        permit.apart(env, prepare()).await
+        permit.spawn_blocking(env, prepare()).await
     }
 }
 

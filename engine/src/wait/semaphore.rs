@@ -143,13 +143,13 @@ impl<K: Ord + Copy> State<K> {
 }
 
 impl<K: Ord + Copy + 'static> Permit<K> {
-    /// Spends the permit on work for a blocking thread, like [`Turn::apart`](super::Turn::apart).
-    pub async fn apart<E: Env, T: Send + 'static>(
+    /// Spends the permit on work for a blocking thread, like [`Turn::spawn_blocking`](super::Turn::spawn_blocking).
+    pub async fn spawn_blocking<E: Env, T: Send + 'static>(
         self,
         env: &E,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        super::apart_holding(env, self, work).await
+        super::spawn_blocking_holding(env, self, work).await
     }
 }
 

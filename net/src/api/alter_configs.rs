@@ -260,7 +260,7 @@ async fn check_stores<E: NetEnv>(
     let options = shard.options.clone();
     shard
         .env()
-        .apart(move || key_stores::check(&options, &after))
+        .spawn_blocking(move || key_stores::check(&options, &after))
         .await
         .map_err(|why| (ErrorCode::InvalidRequest, why))
 }

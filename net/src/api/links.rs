@@ -177,7 +177,7 @@ async fn check_allowed<E: NetEnv>(
     // The controller refuses longer properties.
     let Some(link) = link.filter(|it| it.client.0.len() <= CLIENT_BYTES_MAX) else { return Ok(()) };
     let allowlist = shard.options().broker.security.link_allowlist.clone();
-    shard.env().apart(move || mirror::check_allowed(&link.client.0, &allowlist)).await
+    shard.env().spawn_blocking(move || mirror::check_allowed(&link.client.0, &allowlist)).await
 }
 
 /// Answers AlterLink.

@@ -109,7 +109,7 @@ pub async fn among<E: NetEnv, N: Send + Sync + 'static>(
             });
             (stepped, took())
         };
-        let (stepped, took) = steps.take().await.apart(shard.env(), slice).await;
+        let (stepped, took) = steps.take().await.spawn_blocking(shard.env(), slice).await;
         spent += took;
         match stepped {
             Ok((stepped, false)) => search = Some(stepped),

@@ -51,7 +51,10 @@ impl<E: NetEnv> Source<E> {
             None => {
                 let link = self.link.borrow().clone();
                 let allowlist = self.shard.options().broker.security.link_allowlist.clone();
-                Arc::new(env.apart(move || allowed_connector(&link.client.0, &allowlist)).await?)
+                Arc::new(
+                    env.spawn_blocking(move || allowed_connector(&link.client.0, &allowlist))
+                        .await?,
+                )
             }
         };
         self.connector.take();

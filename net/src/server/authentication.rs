@@ -250,7 +250,7 @@ impl Authentication {
         let blocking = server.take_blocking_step()?;
         let token = token.to_vec();
         let permit = handshakes.turn(tenant).await;
-        let (step, next) = permit.apart(env, move || blocking.run(&token)).await;
+        let (step, next) = permit.spawn_blocking(env, move || blocking.run(&token)).await;
         **server = next;
         Some(step)
     }

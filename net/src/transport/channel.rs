@@ -93,7 +93,7 @@ impl<E: NetEnv> Channel<E> {
                 }
                 (tls, outcome)
             };
-            (tls, outcome) = permit.apart(env, step).await;
+            (tls, outcome) = permit.spawn_blocking(env, step).await;
         }
     }
 

@@ -139,7 +139,7 @@ impl<E: NetEnv> Link<E> {
                 (client.step(&challenge), client)
             };
             let token;
-            (token, client) = self.env.apart(step).await;
+            (token, client) = self.env.spawn_blocking(step).await;
             let Some(token) = token.map_err(LinkError::Authentication)? else { return Ok(()) };
             let request = SaslAuthenticateRequest { auth_bytes: &token }.encode(2, number, None);
             self.stream

@@ -131,7 +131,10 @@ impl RealFile {
     }
 
     /// Runs a call that may wait for the device on one of its threads.
-    async fn apart<T: Send + 'static>(&self, call: impl FnOnce(&File) -> T + Send + 'static) -> T {
+    async fn spawn_blocking<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&File) -> T + Send + 'static,
+    ) -> T {
         let file = self.file.clone();
         self.device.threads.run(move || call(&file)).await
     }
@@ -187,7 +190,7 @@ impl RealFile {
         }
         let write =
             move |file: &File| Ok((syscalls::write(file, &parts, skip, pos, flags)?, parts));
-        let written = self.apart(write).await;
+        let written = self.spawn_blocking(write).await;
         drop(permit);
         written
     }
@@ -232,7 +235,7 @@ impl RealFile {
             bytes = match read {
                 Ok(()) => bytes,
                 Err(error) if has_not_run(&error) => {
-                    self.apart(move |file| {
+                    self.spawn_blocking(move |file| {
                         syscalls::read(file, &mut bytes, len - have, at, 0).map(|()| bytes)
                     })
                     .await?
@@ -276,7 +279,8 @@ impl RealFile {
         if is_miss {
             on_miss();
         }
-        let read = self.apart(move |file| paced::read((file, &pacer), (pos, len), is_miss)).await;
+        let read =
+            self.spawn_blocking(move |file| paced::read((file, &pacer), (pos, len), is_miss)).await;
         if is_miss {
             on_miss();
             count_miss(len);
@@ -289,10 +293,10 @@ impl RealFile {
         self.waiting.update(|(_, end)| (end, end));
         let flushed = match self.env.ring() {
             Some(ring) => match ring.sync((self.file.clone(), permit)).await {
-                Err(error) if has_not_run(&error) => self.apart(File::sync_data).await,
+                Err(error) if has_not_run(&error) => self.spawn_blocking(File::sync_data).await,
                 flushed => flushed,
             },
-            None => self.apart(File::sync_data).await,
+            None => self.spawn_blocking(File::sync_data).await,
         };
         if let Err(error) = flushed {
             return Err(self.on_lost_write(error).await);
@@ -303,7 +307,7 @@ impl RealFile {
     }
 
     async fn on_lost_write(&self, error: io::Error) -> io::Error {
-        self.apart(syscalls::evict).await;
+        self.spawn_blocking(syscalls::evict).await;
         counted(error)
     }
 }
@@ -353,7 +357,7 @@ impl env::File for RealFile {
     }
 
     async fn allocate(&self, pos: u64, len: u64) -> io::Result<()> {
-        self.apart(move |file| syscalls::allocate(file, pos, len)).await
+        self.spawn_blocking(move |file| syscalls::allocate(file, pos, len)).await
     }
 
     fn cached(&self, range: Range<u64>, gone: &Gone) -> Option<Piece> {
@@ -378,16 +382,16 @@ impl env::File for RealFile {
             syscalls::read_blocks(file, &mut pages, pos - skip as u64).map(|read| (pages, read))
         };
         let _permit = self.device.reads.take(self.env.now()).await;
-        let (pages, read) = self.apart(read).await.map_err(counted)?;
+        let (pages, read) = self.spawn_blocking(read).await.map_err(counted)?;
         Ok(Slice::from(pages).part(skip.min(read)..read.min(skip + len)))
     }
 
     async fn evict(&self) {
-        self.apart(syscalls::evict).await;
+        self.spawn_blocking(syscalls::evict).await;
     }
 
     async fn await_stale_writes(&self) {
-        self.apart(syscalls::await_direct_writes).await;
+        self.spawn_blocking(syscalls::await_direct_writes).await;
     }
 
     fn disable_read_ahead(&self) {

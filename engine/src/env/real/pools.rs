@@ -10,7 +10,7 @@ use nix::sched::CpuSet;
 use super::quota::{AT_ONCE_MAX, Users};
 use crate::env::pool::Pool;
 
-/// Threads per shard for [`crate::env::Env::apart`]: one for handshakes, six for long work
+/// Threads per shard for [`crate::env::Env::spawn_blocking`]: one for handshakes, six for long work
 /// ([`crate::log::Aside`]), and four for name lookups and other short calls.
 const COMPUTE_THREADS: usize = 11;
 /// Most such threads of a process.

@@ -206,7 +206,7 @@ fn another_thread_wakes_a_shard_whose_task_has_taken_the_last_wake_up() {
         reactor.remote.event.write(1).unwrap();
         while reactor.ring.enter(None) == 0 {}
         let until = env.now().after(TIMEOUT);
-        let work = env.apart(|| std::thread::sleep(Duration::from_millis(50)));
+        let work = env.spawn_blocking(|| std::thread::sleep(Duration::from_millis(50)));
         futures_lite::future::or(work, env.sleep_until(until)).await;
         assert!(env.now() < until);
     };

@@ -143,10 +143,14 @@ pub async fn a_turn_lets_timers_tasks_and_the_disk_through<E: Env>(env: E, dir: 
 
 pub async fn work_apart_is_done<E: Env>(env: E, _dir: PathBuf) {
     let text = "work".to_owned();
-    let (length, sum) = zip(env.apart(move || text.len()), env.apart(|| 1 + 1)).await;
+    let (length, sum) =
+        zip(env.spawn_blocking(move || text.len()), env.spawn_blocking(|| 1 + 1)).await;
     assert_eq!((length, sum), (4, 2));
-    assert!(poll_once(env.apart(|| 3)).await.is_none_or(|done| done == 3), "or nobody waits");
-    assert_eq!(env.apart(|| 4).await, 4);
+    assert!(
+        poll_once(env.spawn_blocking(|| 3)).await.is_none_or(|done| done == 3),
+        "or nobody waits"
+    );
+    assert_eq!(env.spawn_blocking(|| 4).await, 4);
 }
 
 pub async fn a_watch_wakes_across_tasks<E: Env>(env: E, _dir: PathBuf) {
