@@ -366,7 +366,7 @@ impl<E: Env> Journal<E> {
                 let batch = batch.expect("a log reads whole batches");
                 replay_batch(&batch, from, &mut each)?;
                 // A marker of 78 bytes may commit thousands of offsets.
-                env.turn().await;
+                env.maybe_yield().await;
             }
             failures = 0;
             bytes += chunk.bytes as u64;

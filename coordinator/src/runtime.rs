@@ -372,7 +372,7 @@ async fn load<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
         && inner.driver.begin(&mut inner.writer()).is_ok()
         && inner.driver.is_beginning()
     {
-        inner.env.turn().await;
+        inner.env.maybe_yield().await;
     }
     inner.replaying.set(false);
     inner.replays.raise(inner.replays.value() + 1);
@@ -427,7 +427,7 @@ async fn keep_time<E: Env, M: Machine>(inner: Rc<Inner<E, M>>) {
                 env.sleep_until(env.now().after(RETRY)).await;
             }
             // More may be due.
-            env.turn().await;
+            env.maybe_yield().await;
         }
     }
 }

@@ -338,7 +338,7 @@ pub trait Env: Clone + 'static {
     /// Gives the reactor (timers, sockets, disk) a turn if the shard has worked for its budget
     /// (500 µs) since the last one; otherwise returns at once. Every loop that can stay ready
     /// calls it.
-    fn turn(&self) -> impl Future<Output = ()>;
+    fn maybe_yield(&self) -> impl Future<Output = ()>;
     /// Puts the calling task into a group. A busy shard divides its CPU time evenly among groups. A new
     /// task is in group 0, which waits only when it keeps the shard busy itself. The simulator ignores groups.
     fn set_task_group(&self, _group: u64) {}

@@ -53,7 +53,7 @@ async fn hog(env: RealEnv, rounds: Arc<Rounds>) {
             std::hint::spin_loop();
         }
         rounds.hog.fetch_add(1, Ordering::Relaxed);
-        env.turn().await;
+        env.maybe_yield().await;
     }
 }
 

@@ -326,7 +326,7 @@ pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
         let reply = serve::<E, M>(shard, tenant, id, request).await;
         drop(lease);
         // A machine may answer without waiting, and one request may have 100,000 questions.
-        shard.env().turn().await;
+        shard.env().maybe_yield().await;
         return reply;
     }
     let waits = M::waits(&request);

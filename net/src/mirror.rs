@@ -164,7 +164,7 @@ impl<E: NetEnv> Source<E> {
                 false => OPENING_PAUSE,
             };
             // Roles are applied in tasks of their own.
-            self.shard.env().turn().await;
+            self.shard.env().maybe_yield().await;
         }
         self.is_over.set(true);
         self.retire(self.entries.take());

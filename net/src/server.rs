@@ -323,7 +323,7 @@ impl<E: NetEnv> Connection<E> {
                 self.queue.borrow_mut().push_back(started);
                 self.started.raise(count + 1);
             }
-            self.shard.env().turn().await;
+            self.shard.env().maybe_yield().await;
         }
     }
 

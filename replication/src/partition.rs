@@ -442,7 +442,7 @@ impl<E: Env> Partition<E> {
     ) -> Result<Chunk, ReadError> {
         let mut limit = self.limit(bytes_max, at_least_one, isolation);
         if is_active(Mutant::WatermarkTwice) && limit.bound == self.high_watermark() {
-            self.0.env.turn().await;
+            self.0.env.maybe_yield().await;
             limit.bound = self.high_watermark();
         }
         self.0.log.read(from, limit).await

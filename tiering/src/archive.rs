@@ -268,7 +268,7 @@ impl Archive {
                         all.entry(job.id.topic).or_default().add(own);
                     }
                 }
-                self.host.turn().await;
+                self.host.maybe_yield().await;
             }
             if let Some(figures) = figures {
                 let ahead = jobs.iter().filter_map(|job| self.ahead_fault(job)).collect();

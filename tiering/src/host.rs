@@ -31,8 +31,8 @@ pub trait Host {
     fn random(&self) -> u64;
     /// Waits until `at`.
     fn sleep_until(&self, at: Instant) -> Wait<'_, ()>;
-    /// Lets other tasks run: see [`Env::turn`].
-    fn turn(&self) -> Wait<'_, ()>;
+    /// Lets other tasks run: see [`Env::maybe_yield`].
+    fn maybe_yield(&self) -> Wait<'_, ()>;
     /// Starts a task that ends with the shard. A client waits for an `urgent` one.
     fn spawn(&self, is_urgent: bool, task: Wait<'static, ()>);
     /// Runs work on another thread.

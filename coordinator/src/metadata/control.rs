@@ -313,7 +313,7 @@ impl<E: Env> Inner<E> {
                 Err(_) => return,
             }
             drop(turn);
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
     }
 

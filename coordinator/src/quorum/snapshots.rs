@@ -210,7 +210,7 @@ impl<E: Env> Snapshots<E> {
                 break;
             }
             bytes.extend_from_slice(&piece);
-            self.0.env.turn().await;
+            self.0.env.maybe_yield().await;
         }
         Ok(bytes)
     }

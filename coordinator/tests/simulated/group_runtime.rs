@@ -385,7 +385,7 @@ fn loading_gives_others_their_turn() {
         env.spawn(Queue::Request, async move {
             loop {
                 counted.set(counted.get() + 1);
-                ticker.turn().await;
+                ticker.maybe_yield().await;
             }
         });
         again.loaded().await;

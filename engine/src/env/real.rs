@@ -47,7 +47,7 @@ use threads::Startup;
 pub use threads::{ShardOptions, Shards, StartError, run, start_shards};
 use timers::Timers;
 
-/// How long the tasks of a shard may work before [`Env::turn`] lets sockets and timers through.
+/// How long the tasks of a shard may work before [`Env::maybe_yield`] lets sockets and timers through.
 const TURN_BUDGET: Duration = Duration::from_micros(500);
 
 /// The event loop of a shard. On both, tasks of [`Queue::Request`] and [`Queue::Background`] may wait in line.
@@ -81,7 +81,7 @@ struct Shard {
     line: Line,
     clock: Cell<Clock>,
     steady: Cell<Option<Steady>>,
-    /// The loop's count of its turns when [`Env::turn`] last saw it change, and when that was.
+    /// The loop's count of its turns when [`Env::maybe_yield`] last saw it change, and when that was.
     turn: Cell<(u64, Instant)>,
     /// The log directories: see [`Env::add_volume`].
     volumes: RefCell<Vec<(PathBuf, Rc<Device>)>>,
@@ -264,7 +264,7 @@ impl Env for RealEnv {
         self.spawn_boxed(queue, Box::pin(task));
     }
 
-    async fn turn(&self) {
+    async fn maybe_yield(&self) {
         if self.is_turn_due() {
             // Boxed, or a timer would be part of every future that takes turns.
             Box::pin(self.give_way()).await;

@@ -243,7 +243,7 @@ impl Env for SimEnv {
     }
 
     /// No time is measured: the seed decides whether the budget is used up.
-    async fn turn(&self) {
+    async fn maybe_yield(&self) {
         match self.0.executor.draw(4) {
             0 => self.sleep_until(self.now().after(Duration::from_micros(1))).await,
             1 => self.0.executor.pass().await,

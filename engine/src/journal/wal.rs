@@ -321,7 +321,7 @@ impl<E: Env> Wal<E> {
             self.written.raise(number);
             self.keep(frame);
             number += 1;
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
         self.written.close();
         self.notify();

@@ -294,7 +294,7 @@ impl<E: Env> Inner<E> {
                     producers.update(&batch, self.env.wall());
                     producers.on_committed(self.committed.get());
                 }
-                self.env.turn().await;
+                self.env.maybe_yield().await;
             }
         }
         producers.adopt(&self.state.borrow().producers, end);

@@ -672,7 +672,7 @@ impl<E: Env> Round<'_, E> {
         if self.gives_up && self.credit.get().is_none() {
             return Err(CompactError::Costly);
         }
-        self.log.env.turn().await;
+        self.log.env.maybe_yield().await;
         let state = self.log.state.borrow();
         match state.status == Status::Open && !state.truncating {
             true => Ok(()),

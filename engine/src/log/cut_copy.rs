@@ -103,7 +103,7 @@ impl<E: Env> Inner<E> {
                 }
                 Err(error) => return Err(error),
             }
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
         copy.sync().await?;
         self.env.sync_dir(dir).await

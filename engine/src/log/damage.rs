@@ -185,7 +185,7 @@ impl<E: Env> Inner<E> {
         let mut walk = self.walk_device(segment, 0, segment.base).await?;
         loop {
             match self.step(&mut walk).await {
-                Ok(Some(_)) => self.env.turn().await,
+                Ok(Some(_)) => self.env.maybe_yield().await,
                 Ok(None) => break,
                 Err(ReadError::Damaged { .. }) if self.is_current(segment) => {
                     self.skip_damage(&mut walk).await?;

@@ -323,7 +323,7 @@ impl<E: Env> Inner<E> {
             let (batch, len) = (found.batch(), found.range.len() as u32);
             index.on_batch(batch.base_offset(), found.pos as u32, len, batch.max_timestamp());
             Ended::by(&batch).into_iter().for_each(|ended| index.on_marker(ended));
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
         Ok(false)
     }

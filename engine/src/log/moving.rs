@@ -196,7 +196,7 @@ impl<E: Env> Moving<E> {
                 flushed = at;
             }
             pace(part.len() as u64).await;
-            env.turn().await;
+            env.maybe_yield().await;
         }
         into.sync().await?;
         Ok(at - begun)

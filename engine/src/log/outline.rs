@@ -54,7 +54,7 @@ impl<E: Env> Log<E> {
         while walk.peek().await.is_some_and(|header| header.last_offset() < offset)
             && self.0.step(&mut walk).await?.is_some()
         {
-            self.0.env.turn().await;
+            self.0.env.maybe_yield().await;
         }
         Ok(walk.pos())
     }

@@ -147,7 +147,7 @@ impl<E: Env> Log<E> {
                 return Some(header.size());
             }
             self.0.step(&mut walk).await.ok()??;
-            self.0.env.turn().await;
+            self.0.env.maybe_yield().await;
         }
     }
 
@@ -332,7 +332,7 @@ impl<E: Env> Inner<E> {
                 walk.segment.checked.on_read(found.pos..found.pos + len as u64);
             }
             if last < from {
-                self.env.turn().await;
+                self.env.maybe_yield().await;
                 continue;
             }
             let over = chunk.bytes + len > limit.bytes_max;
@@ -343,7 +343,7 @@ impl<E: Env> Inner<E> {
             if chunk.bytes >= limit.bytes_max {
                 return Ok(true);
             }
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
     }
 }

@@ -628,7 +628,7 @@ impl<'a, E: Env> Scan<'a, E> {
                 break fault;
             }
             self.pos = cursor.pos();
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         };
         drop(cursor);
         segment.size.set(self.pos);

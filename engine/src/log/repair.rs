@@ -244,7 +244,9 @@ impl<E: Env> Inner<E> {
             let mut walk = self.walk_device(segment, from, at).await?;
             loop {
                 match self.step(&mut walk).await {
-                    Ok(Some(_)) if walk.pos() <= pos + CHECKED_BYTES => self.env.turn().await,
+                    Ok(Some(_)) if walk.pos() <= pos + CHECKED_BYTES => {
+                        self.env.maybe_yield().await
+                    }
                     Ok(_) => return Ok(None),
                     Err(ReadError::Damaged { .. }) if from > 0 && walk.pos() == from => break,
                     Err(ReadError::Damaged { .. }) => {

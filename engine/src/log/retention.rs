@@ -106,7 +106,7 @@ impl<E: Env> Log<E> {
                 }
                 more => more?,
             };
-            self.0.env.turn().await;
+            self.0.env.maybe_yield().await;
         }
         let (truncations, start) = (self.0.truncations(), self.start());
         match self.retain_within_oldest(bound).await {
@@ -151,7 +151,7 @@ impl<E: Env> Log<E> {
         }
         let expire = || self.0.state.borrow_mut().producers.expire(now, EXPIRED_PER_TURN_MAX);
         while expire() == EXPIRED_PER_TURN_MAX {
-            self.0.env.turn().await;
+            self.0.env.maybe_yield().await;
         }
         let end = self.end();
         self.0.state.borrow_mut().ages.note(end, self.0.env.now());
@@ -227,7 +227,7 @@ impl<E: Env> Inner<E> {
                 break;
             }
             goes += 1;
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
         let as_many = goes == REMOVED_AT_ONCE_MAX;
         // Nothing above the high watermark goes.
@@ -334,7 +334,7 @@ impl<E: Env> Inner<E> {
             }
             self.env.remove_if_there(&index_path(&self.dir, gone.base)).await?;
             gone.drop_removed().await;
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
     }
 }

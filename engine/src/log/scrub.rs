@@ -71,7 +71,7 @@ impl<E: Env> Scrub<E> {
             if let Some(gaps) = self.gaps.as_mut().filter(|_| base != expected) {
                 gaps.on_gap(found.pos, base);
             }
-            log.0.env.turn().await;
+            log.0.env.maybe_yield().await;
         }
         Ok(Some(walk.pos() - begun))
     }

@@ -191,7 +191,7 @@ async fn make_place<E: Env>(
     for base in others {
         env.remove_if_there(&log_path(dir, base)).await?;
         env.remove_if_there(&index_path(dir, base)).await?;
-        env.turn().await;
+        env.maybe_yield().await;
     }
     if some {
         patiently(env, async || env.sync_dir(dir).await).await?;

@@ -57,7 +57,7 @@ impl<E: Env> Log<E> {
                 Err(_) if self.is_deleted(&segment) => {}
                 found => return found,
             }
-            self.0.env.turn().await;
+            self.0.env.maybe_yield().await;
         }
         Ok(None)
     }
@@ -105,7 +105,7 @@ impl<E: Env> Log<E> {
                 Err(_) if self.is_deleted(&segment) => {}
                 Err(error) => return Err(error),
             }
-            self.0.env.turn().await;
+            self.0.env.maybe_yield().await;
         }
         Ok(max)
     }
@@ -167,7 +167,7 @@ impl<E: Env> Inner<E> {
                     None => Ok((timed.offset < bound).then_some(timed)),
                 };
             }
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
         Ok(None)
     }
@@ -218,7 +218,7 @@ impl<E: Env> Inner<E> {
                 let in_batch = move |batch: &Batch<'_>, most| max_in(batch, start, bound, most);
                 max = max.max(self.look_into(&found, in_batch).await?);
             }
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
         Ok(max)
     }

@@ -179,7 +179,7 @@ impl<E: Env> Inner<E> {
                 Some(end) if more => at = end,
                 _ => return Ok(()),
             }
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
     }
 }

@@ -269,7 +269,7 @@ impl<E: Env> Inner<E> {
                     Err(error) => return Err(error),
                 }
                 (pos, end) = (walk.pos(), walk.at());
-                self.env.turn().await;
+                self.env.maybe_yield().await;
             }
             if pos > begin || begin == 0 {
                 return Ok((pos, end));
@@ -475,7 +475,7 @@ impl<E: Env> Inner<E> {
             }
             self.env.remove_if_there(&log_path(&self.dir, segment.base)).await?;
             self.sync_names().await?;
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
         Ok(())
     }

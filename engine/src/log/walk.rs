@@ -317,7 +317,7 @@ impl<E: Env> Inner<E> {
                 }
             }
             walk.cursor.seek(block_end.max(from + count as u64));
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
         walk.at = offsets.end;
         Ok(())

@@ -69,7 +69,7 @@ impl<E: Env> StoreLog<E> {
     /// durable after [`StoreLog::sync`].
     pub async fn append_batch(&self, batch: &Checked<'_>) -> Result<Appended, StoreError> {
         // A caller that only appends must let the writes run.
-        self.0.0.env.turn().await;
+        self.0.0.env.maybe_yield().await;
         if let Some(journal) = self.0.congested_journal() {
             journal.room().await;
         }

@@ -68,7 +68,7 @@ pub async fn create_topics<E: NetEnv>(
                         Ok(created) => described(shard, context, &created.topic),
                         Err(refusal) => refused(name, refusal),
                     });
-                    shard.env().turn().await;
+                    shard.env().maybe_yield().await;
                 }
             }
             Ok(_) => unreachable!("a reply is of its request's kind"),

@@ -178,7 +178,7 @@ pub async fn describe<E: NetEnv>(
     let image = shard.image();
     let mut tokens = Vec::new();
     for (_, token) in image.cluster().access().tokens.iter() {
-        shard.env().turn().await;
+        shard.env().maybe_yield().await;
         let is_wanted =
             owners.as_ref().is_none_or(|owners| token.principals().any(|one| owners.contains(one)));
         let is_visible = token.principals().any(|one| one == context.principal.name)

@@ -388,7 +388,7 @@ pub async fn describe_configs<E: NetEnv>(
             let (options, image, dynamic) = (shard.options(), &shard.image(), &shard.dynamic());
             describer.describe(Sources { options, image, dynamic }, context, &request, resource)
         });
-        shard.env().turn().await;
+        shard.env().maybe_yield().await;
     }
     let results = results.into();
     Ok(context.encode(&DescribeConfigsResponse { results, ..Default::default() }))

@@ -61,7 +61,7 @@ pub async fn describe_topic_partitions<E: NetEnv>(
             {
                 break;
             }
-            shard.env().turn().await;
+            shard.env().maybe_yield().await;
         }
     } else {
         for name in named {
@@ -71,7 +71,7 @@ pub async fn describe_topic_partitions<E: NetEnv>(
             } else if !page.push(name, image.topic(name).map(|topic| &**topic)) {
                 break;
             }
-            shard.env().turn().await;
+            shard.env().maybe_yield().await;
         }
     }
     let Page { topics, next, .. } = page;

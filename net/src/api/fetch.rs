@@ -251,7 +251,7 @@ impl Fetch {
             };
             view.set_due(reads.into_iter().filter(has_news).map(|read| read.slot));
             // The wait ends at once for a log that has failed, until another task takes its partition offline.
-            shard.env().turn().await;
+            shard.env().maybe_yield().await;
             let read = || {
                 round::relayed((!view.has_due()).then(|| view.slots()), reader(), self.bytes_max)
             };

@@ -93,19 +93,19 @@ pub async fn metadata<E: NetEnv>(
                 if context.may(Operation::Describe, Resource::Topic(&topic.name)) {
                     topics.push(describe.topic(topic));
                 }
-                shard.env().turn().await;
+                shard.env().maybe_yield().await;
             }
         }
         Wanted::Names(names) => {
             for name in names {
                 topics.push(describe.name(name, &failures));
-                shard.env().turn().await;
+                shard.env().maybe_yield().await;
             }
         }
         Wanted::Ids(ids) => {
             for id in ids {
                 topics.push(describe.id(id));
-                shard.env().turn().await;
+                shard.env().maybe_yield().await;
             }
         }
     }
@@ -193,7 +193,7 @@ async fn create_missing<'a, E: NetEnv>(
             // A topic beyond the quota stays unknown, and the client asks again.
             missing.push(name);
         }
-        shard.env().turn().await;
+        shard.env().maybe_yield().await;
     }
     if missing.is_empty() {
         return failures;

@@ -121,7 +121,7 @@ pub async fn list<E: NetEnv>(
         None => {
             for topic in image.topics() {
                 topics.extend(moving(topic, |_| true));
-                shard.env().turn().await;
+                shard.env().maybe_yield().await;
             }
         }
         Some(asked) => {
@@ -133,7 +133,7 @@ pub async fn list<E: NetEnv>(
             for (name, indexes) in named {
                 let topic = image.topic(name);
                 topics.extend(topic.and_then(|topic| moving(topic, |at| indexes.contains(&at))));
-                shard.env().turn().await;
+                shard.env().maybe_yield().await;
             }
         }
     }

@@ -25,7 +25,7 @@ pub(crate) async fn bounded<E: Env, F: Future<Output = ()> + 'static>(
                 let next = tasks.upgrade().and_then(|tasks| tasks.borrow_mut().next());
                 let Some(task) = next else { break };
                 task.await;
-                env_of.turn().await;
+                env_of.maybe_yield().await;
             }
             ended.raise(ended.value() + 1);
         });

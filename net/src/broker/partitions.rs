@@ -587,7 +587,7 @@ impl<E: NetEnv> Partitions<E> {
             self.cx.env().spawn(Queue::Background, async move {
                 while let Some(id) = partitions.stale.next() {
                     partitions.remove_stale(id).await;
-                    partitions.cx.env().turn().await;
+                    partitions.cx.env().maybe_yield().await;
                 }
             });
         }

@@ -77,7 +77,7 @@ pub(super) async fn answer<E: NetEnv>(
                     &request,
                     resource,
                 ));
-                env.turn().await;
+                env.maybe_yield().await;
             }
             Ok(context
                 .encode(&DescribeConfigsResponse { results: results.into(), ..Default::default() }))

@@ -178,7 +178,7 @@ async fn accept<E: NetEnv>(server: &Rc<Server<E>>, name: &str, listener: &E::Lis
             }
             drop(pass);
         });
-        server.env.turn().await;
+        server.env.maybe_yield().await;
     }
 }
 
@@ -257,7 +257,7 @@ impl<E: NetEnv> Server<E> {
             if is_last {
                 return Ok(());
             }
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
     }
 

@@ -195,7 +195,7 @@ async fn survey<E: NetEnv>(
         let own =
             topic.partitions().filter(|(_, it)| it.leader == Some(me) && it.replicas.len() > 1);
         led.extend(own.map(|(partition, it)| (TopicPartition { topic: topic.id, partition }, it)));
-        shard.env().turn().await;
+        shard.env().maybe_yield().await;
     }
     let mut topics = BTreeMap::<BrokerId, BTreeSet<TopicId>>::new();
     for (id, partition) in &led {

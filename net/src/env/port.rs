@@ -168,7 +168,7 @@ impl Dealer {
     /// Runs until the socket fails. After the last one, every shard's `accept` fails.
     async fn run(&self, env: RealEnv, port: TcpListener) {
         loop {
-            env.turn().await;
+            env.maybe_yield().await;
             let outcome = match port.accept() {
                 Ok((socket, mut peer)) => {
                     // A socket for both families reports a client of IPv4 as `::ffff:a.b.c.d`.

@@ -105,7 +105,7 @@ async fn send_once<E: NetEnv>(
             let done = Request::MarkersWritten(effect.decision.clone());
             // Not by a new lease: a move of the machine waits for this one.
             let told = serve::<E, Transactions>(shard, Tenant::BROKER, location, done).await;
-            shard.env().turn().await;
+            shard.env().maybe_yield().await;
             match told {
                 Ok(_) | Err(ErrorCode::NotCoordinator) => return,
                 Err(_) => {}
@@ -255,7 +255,7 @@ pub(crate) async fn write_own<E: NetEnv>(
         });
         codes.extend(together(each.collect()).await);
         if codes.len() < markers.len() {
-            shard.env().turn().await;
+            shard.env().maybe_yield().await;
         }
     }
     codes

@@ -114,7 +114,7 @@ async fn bytes_of<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> usize {
                 bytes += sizes.by_ref().take(STEP_KEYS_MAX).map(|(_, size)| size).sum::<usize>();
                 from = sizes.next().map(|(key, _)| Bound::Included(key.to_owned()));
             });
-            shard.env().turn().await;
+            shard.env().maybe_yield().await;
         }
     }
     bytes

@@ -148,7 +148,7 @@ async fn look<E: NetEnv>(shard: &Shard<E>) {
         {
             used.extend(patterns.into_iter().flat_map(|(_, texts)| texts));
         }
-        shard.env().turn().await;
+        shard.env().maybe_yield().await;
     }
     let (env, searches) = (shard.env(), shard.searches());
     let mut order = searches.costs.borrow_mut().order(&used).into_iter().peekable();

@@ -179,7 +179,7 @@ pub(crate) async fn look<E: NetEnv>(shard: &Shard<E>, begins: &[Begin]) -> Vec<F
             Err(error) => Err(errors::of_unavailable(&error)),
         });
         if found.len().is_multiple_of(LOOKS_IN_TURN_MAX) {
-            shard.env().turn().await;
+            shard.env().maybe_yield().await;
         }
     }
     found

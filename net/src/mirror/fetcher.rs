@@ -309,7 +309,7 @@ impl<E: NetEnv> Fetcher<E> {
                 if future::poll_once(applying.as_mut()).await.is_none() {
                     pending.push(applying);
                 }
-                env.turn().await;
+                env.maybe_yield().await;
             }
         }
         // Logs that wait for their device do so side by side.

@@ -85,7 +85,7 @@ pub async fn run<E: NetEnv>(shard: Shard<E>) {
             upstreams.borrow().values().for_each(|upstream| upstream.woken());
             return;
         }
-        shard.env().turn().await;
+        shard.env().maybe_yield().await;
     }
 }
 
@@ -330,7 +330,7 @@ impl<E: NetEnv> Upstream<E> {
     async fn carry_all_out(&self, deliveries: &[Delivery<&[u8]>]) {
         if let [only] = deliveries {
             self.carry_out(only).await;
-            return self.shard.env().turn().await;
+            return self.shard.env().maybe_yield().await;
         }
         let mut waiting = Vec::new();
         for delivery in deliveries {
@@ -338,7 +338,7 @@ impl<E: NetEnv> Upstream<E> {
             if future::poll_once(one.as_mut()).await.is_none() {
                 waiting.push(one);
             }
-            self.shard.env().turn().await;
+            self.shard.env().maybe_yield().await;
         }
         std::future::poll_fn(|cx| {
             waiting.retain_mut(|one| one.as_mut().poll(cx).is_pending());

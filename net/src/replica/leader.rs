@@ -286,7 +286,7 @@ impl<E: NetEnv> ReplicaRequest<E> {
             // A wide topic is read in parts.
             let has_more = self.session.stream.borrow().has_reads(seq);
             match has_more {
-                true => shard.env().turn().await,
+                true => shard.env().maybe_yield().await,
                 false => self.wait(shard, interrupted, now).await,
             }
         }

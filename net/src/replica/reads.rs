@@ -125,7 +125,7 @@ async fn read_cached<E: NetEnv>(
             });
             all.push((*read, found.transpose()));
         }
-        shard.env().turn().await;
+        shard.env().maybe_yield().await;
     }
     all
 }
@@ -140,7 +140,7 @@ async fn read_granted<E: NetEnv>(
         let mut results = Vec::with_capacity(all.len());
         for (read, limits, watcher) in all {
             results.push(read_anywhere(shard, &watcher, limits, &read).await);
-            shard.env().turn().await;
+            shard.env().maybe_yield().await;
         }
         results
     };

@@ -75,7 +75,7 @@ impl<E: NetEnv> Acceptor<E> {
     async fn accept(&self, listener: &E::Listener) {
         let shard = &self.shard;
         loop {
-            shard.env().turn().await;
+            shard.env().maybe_yield().await;
             match listener.accept().await {
                 Ok(stream) if self.admits_brokers() => self.on_peer(stream),
                 // This comes first: a connection that is refused must not use up the broker's rate.

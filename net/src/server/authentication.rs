@@ -233,7 +233,7 @@ impl Authentication {
         let _place = handshakes.login(self.client.tenant()).await;
         self.stepped = self.run_blocking_step(env, handshakes, frame).await;
         let intercepted = self.on_frame(frame, stored, env.now(), env.wall());
-        env.turn().await;
+        env.maybe_yield().await;
         intercepted
     }
 

@@ -221,7 +221,7 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
         let all = connections.all();
         for connection in &all {
             connection.look(shard.env().now());
-            shard.env().turn().await;
+            shard.env().maybe_yield().await;
         }
         if budget.take_shortage() {
             close_stalled(&shard, &all);

@@ -153,7 +153,7 @@ async fn acquire_here<E: NetEnv>(
             Err(code) => Err(code),
         };
         fetched.extend(lent.transpose().map(|lent| (id, lent)));
-        shard.env().turn().await;
+        shard.env().maybe_yield().await;
     }
     (wish, fetched)
 }

@@ -79,7 +79,7 @@ pub(crate) async fn inspect_here<E: NetEnv>(
         for (group, id) in asked {
             let failed = |error_code| WindowStatus { error_code, ..Default::default() };
             all.push(status(shard, &group, id).await.unwrap_or_else(failed));
-            shard.env().turn().await;
+            shard.env().maybe_yield().await;
         }
         all
     };

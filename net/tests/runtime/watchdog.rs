@@ -121,7 +121,7 @@ fn idle_and_busy_shards_are_left_alone() {
         while busy && env.now() < end {
             let turned = env.clone();
             env.spawn(Queue::Background, async move { turned.turn().await });
-            env.turn().await;
+            env.maybe_yield().await;
         }
         env.sleep_until(end).await;
     })

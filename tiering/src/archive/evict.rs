@@ -45,7 +45,7 @@ impl Archive {
                 break;
             }
             to = to.max(segment.offsets.end);
-            self.host.turn().await;
+            self.host.maybe_yield().await;
         }
         if self.remote.access() != Access::ReadWrite {
             // The objects may belong to another cluster, which deletes them when it likes.

@@ -70,7 +70,7 @@ impl Objects<'_> {
     pub async fn next(&mut self) -> Result<Option<&Object>, Fault> {
         let from = self.at;
         self.at = self.peek().await?.map_or(from, Object::end);
-        self.archive.host.turn().await;
+        self.archive.host.maybe_yield().await;
         Ok(self.part.objects_from(from).first())
     }
 }

@@ -251,7 +251,7 @@ impl Archive {
                     false if tag < tier.version => needless.push(key),
                     false => _ = left.insert(key),
                 }
-                self.host.turn().await;
+                self.host.maybe_yield().await;
             }
         }
         if needless.iter().any(|key| Claimed::is_possible(key)) {

@@ -311,7 +311,7 @@ impl Archive {
             }
             (from, left) = (block.end, left.saturating_sub(block.bytes()));
             blocks.push(block);
-            self.host.turn().await;
+            self.host.maybe_yield().await;
         }
         Ok(blocks)
     }

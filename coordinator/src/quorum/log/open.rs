@@ -142,7 +142,7 @@ async fn whole<E: Env>(env: &E, path: &Path) -> io::Result<(E::File, Vec<u8>)> {
             break;
         }
         bytes.extend_from_slice(&piece);
-        env.turn().await;
+        env.maybe_yield().await;
     }
     Ok((file, bytes))
 }

@@ -67,7 +67,7 @@ fn crowd(env: &RealEnv, tasks: usize, piece: Duration) -> Rc<[Cell<u64>]> {
             loop {
                 spin(&its, piece);
                 done[task].update(|done| done + 1);
-                its.turn().await;
+                its.maybe_yield().await;
             }
         });
     }
@@ -171,7 +171,7 @@ fn the_line_moves_while_other_tasks_use_up_every_budget() {
             loop {
                 spin(&its, 16 * TURN_BUDGET);
                 count.update(|count| count + 1);
-                its.turn().await;
+                its.maybe_yield().await;
             }
         });
         while other.get() < 40 {
@@ -241,7 +241,7 @@ fn a_task_with_a_shared_turn_does_not_wait_behind_its_own_crowd() {
                 let (_turn, before) = (has_turn.then_some(turn), sum());
                 for _ in 0..20 {
                     spin(&its, TURN_BUDGET);
-                    its.turn().await;
+                    its.maybe_yield().await;
                 }
                 sum() - before
             };

@@ -10,7 +10,7 @@
 //!
 //! The executor can park with runnable tasks if its preempt timer expires just before it runs
 //! them. Hence that timer is long ([`ShardOptions`]), fairness comes from the tasks
-//! ([`crate::env::Env::turn`]), and a watchdog looks for a parked thread with runnable tasks
+//! ([`crate::env::Env::maybe_yield`]), and a watchdog looks for a parked thread with runnable tasks
 //! ([`crate::env::activity`]).
 
 use std::cell::{Cell, RefCell};

@@ -50,7 +50,7 @@ pub(super) async fn run<E: Env>(
             };
             bytes += read.len();
             window.push((frame.head.number, read));
-            env.turn().await;
+            env.maybe_yield().await;
         }
         let mut segments: BTreeMap<(&str, Offset), Vec<Piece<'_>>> = BTreeMap::new();
         for (number, frame) in &window {
@@ -127,7 +127,7 @@ async fn restore<E: Env>(
             run.iter().for_each(|it| bytes.extend_from_slice(&it.bytes[bytes.len() - start(it)..]));
             file.write_at(Slice::from(bytes).part(from..len), first.pos + from as u64).await?;
         }
-        env.turn().await;
+        env.maybe_yield().await;
     }
     if !env.is_volume_sync_reliable(data) {
         file.sync().await.map_err(io::Error::other)?;

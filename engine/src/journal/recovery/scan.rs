@@ -97,7 +97,7 @@ pub(super) async fn parts<E: Env>(
             };
             found.add(Stored { file: file.clone(), pos: pos as u64, head }, body);
             pos += head.size().next_multiple_of(BLOCK_ALIGN);
-            env.turn().await;
+            env.maybe_yield().await;
         }
     }
     Ok(found)

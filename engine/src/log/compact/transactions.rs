@@ -74,7 +74,7 @@ impl<E: Env> Round<'_, E> {
                 {
                     open.insert(producer.id);
                 }
-                self.log.env.turn().await;
+                self.log.env.maybe_yield().await;
             }
         }
         Ok(open)

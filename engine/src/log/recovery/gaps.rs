@@ -200,7 +200,7 @@ impl<E: Env> Audit<'_, E> {
             pos = cursor.pos();
             end = found.batch().next_offset();
             epoch = Some(found.batch().leader_epoch());
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
         drop(cursor);
         if end >= required {
@@ -259,7 +259,7 @@ impl<E: Env> Audit<'_, E> {
             if found.batch().next_offset() == next {
                 return Ok(Some(cursor.pos()).filter(|len| *len < segment.len));
             }
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
         Ok(None)
     }
@@ -276,7 +276,7 @@ impl<E: Env> Audit<'_, E> {
                 Header::peek(bytes).ok().filter(|header| at + header.size() == left)
             });
             let end = last.map(Header::next_offset);
-            self.env.turn().await;
+            self.env.maybe_yield().await;
             if end.is_some() {
                 return Ok(end);
             }

@@ -90,7 +90,7 @@ impl<E: Env> Suspect<'_, E> {
                 bits += read.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>();
             }
             pos += read.len() as u64;
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
         Ok(match bits {
             0 => Rest::Zeros,
@@ -180,7 +180,7 @@ impl<E: Env> Suspect<'_, E> {
                 }
                 crc = crc32c_append(crc, &read);
                 at += read.len() as u64;
-                self.env.turn().await;
+                self.env.maybe_yield().await;
             }
             checksums.push((size, crc));
         }
@@ -213,7 +213,7 @@ impl<E: Env> Suspect<'_, E> {
                 rest = behind;
                 pos += count as u64;
             }
-            self.env.turn().await;
+            self.env.maybe_yield().await;
         }
         Ok(Missing::Nothing)
     }

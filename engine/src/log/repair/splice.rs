@@ -92,7 +92,7 @@ impl<E: Env> Inner<E> {
                     }
                     Err(error) => return Err(error.into()),
                 }
-                self.env.turn().await;
+                self.env.maybe_yield().await;
             }
         }
         if done.end < end {

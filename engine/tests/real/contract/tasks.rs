@@ -104,7 +104,7 @@ pub async fn a_turn_lets_timers_tasks_and_the_disk_through<E: Env>(env: E, dir: 
         env.spawn(queue, async move {
             let _pass = pass;
             while !stop.get() {
-                env2.turn().await;
+                env2.maybe_yield().await;
             }
         });
     }

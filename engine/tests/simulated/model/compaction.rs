@@ -35,7 +35,7 @@ impl World {
         let (done, ()) = zip(log.compact(&mut cleaner, Offset::new(bound)), async {
             if beside {
                 self.append();
-                self.env.turn().await;
+                self.env.maybe_yield().await;
                 self.append();
             }
         })

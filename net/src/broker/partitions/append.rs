@@ -256,7 +256,7 @@ impl Appending {
                 }
             }
             if !is_last && (worked >= TURN_BYTES || clocks.now.since(turned) >= TURN_EVERY) {
-                partitions.cx.env().turn().await;
+                partitions.cx.env().maybe_yield().await;
                 (worked, clocks) = (0, Clocks::read(partitions.cx.env()));
                 turned = clocks.now;
             }

@@ -254,7 +254,7 @@ async fn compact<E: NetEnv>(
                     .sleep_until(partitions.cx.env().now().after(2 * TURN_PAUSE))
                     .await;
             }
-            partitions.cx.env().turn().await;
+            partitions.cx.env().maybe_yield().await;
         }
         debts.end_pass(has_worked);
         if partitions.cx.phase.stopping.value() > 0 {

@@ -100,7 +100,7 @@ impl<E: NetEnv> Partitions<E> {
             if next == from {
                 return false;
             }
-            self.cx.env().turn().await;
+            self.cx.env().maybe_yield().await;
         }
         true
     }

@@ -72,7 +72,7 @@ async fn look_after<E: NetEnv>(
             } else if is_early {
                 chores.busy.borrow_mut().insert(dir, ids);
             }
-            partitions.cx.env().turn().await;
+            partitions.cx.env().maybe_yield().await;
         }
     }
 }
@@ -97,7 +97,7 @@ async fn round<E: NetEnv>(
         if let Err(error) = (chores.chore)(&partition).await {
             tracing::warn!(%id, %error, "maintenance of a log failed");
         }
-        partitions.cx.env().turn().await;
+        partitions.cx.env().maybe_yield().await;
     };
     let is_quiet = |id: &TopicPartition| {
         chores.quiet_at_once > 1
@@ -154,7 +154,7 @@ pub async fn store_extents<E: NetEnv>(partitions: Rc<Partitions<E>>) {
                     return;
                 }
             }
-            env.turn().await;
+            env.maybe_yield().await;
         }
         partitions.cx.stores.sync_extents(env, 1, 1).await;
     }

@@ -78,7 +78,7 @@ async fn displace_verifications<E: NetEnv>(partitions: &Rc<Partitions<E>>) {
         kept += partition.verifications();
         if kept > VERIFICATIONS_MAX {
             partition.displace_verifications();
-            partitions.cx.env().turn().await;
+            partitions.cx.env().maybe_yield().await;
         }
     }
 }

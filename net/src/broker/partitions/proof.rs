@@ -112,7 +112,7 @@ impl<E: NetEnv> Partitions<E> {
             }
             at = if chunk.next > at { chunk.next } else { bound };
             bytes += chunk.bytes;
-            env.turn().await;
+            env.maybe_yield().await;
             if bytes >= CHECK_BYTES
                 || gaps.len() >= CHECK_GAPS
                 || env.now().since(begun) >= CHECK_TIME

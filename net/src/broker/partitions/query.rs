@@ -219,7 +219,7 @@ pub(crate) async fn tell_all<E: NetEnv>(
     };
     let (cx, sizes_until) = (&partitions.cx, partitions.cx.env().now().after(RECOVERY_WAIT_MAX));
     let tell = async |ask| {
-        cx.env().turn().await;
+        cx.env().maybe_yield().await;
         match ask {
             Query::Size(id) if !partitions.is_open(id) && cx.stores.dirs.is_opening(cx.count) => {
                 let told = in_time(cx, Some(sizes_until), Box::pin(tell(partitions, ask))).await;

@@ -196,7 +196,7 @@ pub(crate) async fn read_cached<E: NetEnv>(
     let mut left = bytes_max;
     for (number, round) in reads.chunks_mut(ROUND_ITEMS_MAX).enumerate() {
         if number > 0 {
-            partitions.cx.env().turn().await;
+            partitions.cx.env().maybe_yield().await;
         }
         partitions.prefetch(round.iter().map(|read| (read.spec.id, 0)));
         for SlotRead { slot, spec, part, .. } in round {
@@ -263,7 +263,7 @@ pub(crate) async fn read_granted<E: NetEnv>(
             .unwrap_or(part);
     }
     partitions.work.on_step(spec.id, part.bytes());
-    partitions.cx.env().turn().await;
+    partitions.cx.env().maybe_yield().await;
     part
 }
 
@@ -292,7 +292,7 @@ async fn read_oversized<E: NetEnv>(
         return None;
     }
     let part = read_one(partitions, spec, bytes_max, Some(reader)).await;
-    partitions.cx.env().turn().await;
+    partitions.cx.env().maybe_yield().await;
     Some(part)
 }
 
@@ -385,7 +385,7 @@ async fn read_batches<E: NetEnv>(
     while let Ok(chunk) = &read
         && is_skipped(&chunk.slices, chunk.next, partition.bound(spec.isolation))
     {
-        partitions.cx.env().turn().await;
+        partitions.cx.env().maybe_yield().await;
         read = partition.read(chunk.next, bytes_max, at_least_one, spec.isolation).await;
     }
     let chunk = match read {

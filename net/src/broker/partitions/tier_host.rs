@@ -73,8 +73,8 @@ impl<E: NetEnv> Host for ShardHost<E> {
         Box::pin(self.cx.env().sleep_until(at))
     }
 
-    fn turn(&self) -> Wait<'_, ()> {
-        Box::pin(self.cx.env().turn())
+    fn maybe_yield(&self) -> Wait<'_, ()> {
+        Box::pin(self.cx.env().maybe_yield())
     }
 
     fn spawn(&self, is_urgent: bool, task: Wait<'static, ()>) {

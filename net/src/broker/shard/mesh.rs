@@ -121,7 +121,7 @@ impl<E: NetEnv, C: Send + 'static, A: Send + 'static> Mesh<E, C, A> {
                     let answering =
                         Answering { env: env2.clone(), mesh: mesh.clone(), to: from, number };
                     serve(from, value, answering).await;
-                    env2.turn().await;
+                    env2.maybe_yield().await;
                 }
             });
         }

@@ -78,7 +78,7 @@ pub async fn take<E: NetEnv>(shard: &Shard<E>) -> Survey {
                 *survey.follower_lag.entry(follower).or_default() += lag
             });
         }
-        shard.env().turn().await;
+        shard.env().maybe_yield().await;
     }
     survey.topics = topics.into_iter().map(|(id, (bytes, traffic))| (id, bytes, traffic)).collect();
     survey

@@ -157,7 +157,7 @@ async fn walk<E: Env>(
             at += batch.size();
         }
         pos += at as u64;
-        env.turn().await;
+        env.maybe_yield().await;
     }
     Ok(())
 }

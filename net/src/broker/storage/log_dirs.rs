@@ -423,7 +423,7 @@ impl<E: Env> Stores<E> {
                     twice.push(Twice { id, other: here, is_spent, returns: dir.returns });
                 }
             }
-            env.turn().await;
+            env.maybe_yield().await;
         }
         self.may_lack.set(lacks);
         self.first.borrow_mut().take_if(|_| !lacks);
@@ -792,7 +792,7 @@ pub(crate) async fn copies<E: Env, T>(
             let id = TopicPartition { topic: id, partition: PartitionIndex(index) };
             Some((id, kind(path)?))
         }));
-        env.turn().await;
+        env.maybe_yield().await;
     }
     Ok(found)
 }

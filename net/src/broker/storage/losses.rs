@@ -125,7 +125,7 @@ impl Losses {
                     Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
                         return Err(error);
                     }
-                    _ => env.turn().await,
+                    _ => env.maybe_yield().await,
                 }
             }
             env.sync_dir(&dir).await?;
@@ -161,7 +161,7 @@ impl Losses {
         for dir in dirs.iter().map(|data| data.join(DIR)) {
             for loss in losses {
                 env.remove_if_there(&dir.join(loss.name())).await?;
-                env.turn().await;
+                env.maybe_yield().await;
             }
             match env.sync_dir(&dir).await {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}

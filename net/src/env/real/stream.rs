@@ -81,7 +81,7 @@ impl RealStream {
 
     /// Makes a call that sends, and returns its count. If the socket is full, this waits for room.
     async fn send(&self, call: impl Fn() -> io::Result<usize>) -> io::Result<usize> {
-        self.env.turn().await;
+        self.env.maybe_yield().await;
         let sent = match &self.socket {
             Socket::Epoll(socket) => match socket.try_io(Interest::WRITABLE, call) {
                 Err(error) if waits(&error) => socket.writable().await.map(|()| 0),
@@ -138,7 +138,7 @@ impl Stream for RealStream {
     async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
         assert!(!into.is_empty(), "0 would look like the end");
         // A peer that is always faster must not keep the shard.
-        self.env.turn().await;
+        self.env.maybe_yield().await;
         match &self.socket {
             Socket::Epoll(socket) => read_on_epoll(socket, into).await,
             Socket::Uring(socket) => socket.read(into).await,
