@@ -11,7 +11,7 @@ use futures_lite::future::or;
 use crate::disk::Disk;
 use crate::env::Env;
 use crate::time::Instant;
-use crate::wait::{Turns, Watch};
+use crate::wait::{Semaphore, Watch};
 
 /// A congested device that completes nothing for so long counts as stalled.
 const STALLED_AFTER: Duration = Duration::from_millis(100);
@@ -31,7 +31,7 @@ pub(crate) struct Backlog {
     /// How often it had drained when that was last seen to change, and the time then.
     last_drained: Cell<Option<(u64, Instant)>>,
     /// The writers that wait for it to drain.
-    writers: Turns,
+    writers: Semaphore,
 }
 
 impl Backlog {

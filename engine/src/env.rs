@@ -348,7 +348,7 @@ pub trait Env: Clone + 'static {
     }
     /// Runs work that would stall the shard for more than a turn on one of its blocking threads.
     /// They are few: see [`crate::log::Shared::aside`]. Started work runs to
-    /// its end, even if the caller stops waiting: see [`crate::wait::Turn::spawn_blocking`].
+    /// its end, even if the caller stops waiting: see [`crate::wait::SemaphorePermit::spawn_blocking`].
     fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

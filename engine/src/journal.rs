@@ -42,7 +42,7 @@ use crate::meter::Meter;
 use crate::mutants::{Mutant, is_active};
 use crate::progress::Mark;
 use crate::usage::Usage;
-use crate::wait::Turns;
+use crate::wait::Semaphore;
 
 mod checkpointer;
 mod client;
@@ -105,7 +105,7 @@ struct Inner<E: Env> {
     wals: [Rc<Wal<E>>; 2],
     backlog: Rc<Backlog>,
     /// It is started and closed in turns.
-    turns: Turns,
+    turns: Semaphore,
 }
 
 /// The settings that a [`Store`](crate::Store) adds to the [`Limits`].
@@ -153,7 +153,7 @@ impl<E: Env> Journal<E> {
             wals: Kind::BOTH.map(|kind| Wal::new(kind, device, (&header, &volume), limits, &sizes)),
             header,
             backlog: device.backlog.clone(),
-            turns: Turns::default(),
+            turns: Semaphore::default(),
         }))
     }
 

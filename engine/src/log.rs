@@ -44,7 +44,7 @@ use crate::progress::Progress;
 use crate::readers::Readers;
 use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
-use crate::wait::{Closed, FairSemaphore, Gate, Turns, Watch};
+use crate::wait::{Closed, FairSemaphore, Gate, Semaphore, Watch};
 
 pub mod compact;
 pub mod moving;
@@ -267,7 +267,7 @@ pub(crate) struct Inner<E: Env> {
     /// The room for the next checkpoint in both slots.
     pub promise: Promise,
     /// One task at a time writes a checkpoint, or removes or replaces segments.
-    pub checkpoint_turns: Turns,
+    pub checkpoint_turns: Semaphore,
     /// Rises while the task that has that turn waits for room, or the writer for a repair.
     pub waits_for_room: Watch,
     /// [`Shared::take_changed`] is going to name it.
@@ -303,7 +303,7 @@ pub(crate) struct State<E: Env> {
     pub compaction: compact::state::Compaction,
     pub queue: write_behind::WriteQueue<E>,
     /// One write at a time goes to the checkpoint's slots.
-    pub slot_turns: Turns,
+    pub slot_turns: Semaphore,
     /// Present while the log's flush runs or waits. Raised to 1 to take it out of its owner's line.
     pub syncing: Option<Watch>,
     /// The timer for `flush.ms`, if one runs. Closing the watch makes it ring.
@@ -731,7 +731,7 @@ impl<E: Env> State<E> {
             holes,
             compaction: compact::state::Compaction::new(cleaned, holes.below.min(end)),
             queue: Default::default(),
-            slot_turns: Turns::default(),
+            slot_turns: Semaphore::default(),
             syncing: None,
             flush_timer: None,
             checkpoint_waits: false,

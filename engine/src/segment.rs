@@ -15,7 +15,7 @@ use derive_where::derive_where;
 use crate::env::{Caching, Env, File, Gone, Open, Slice};
 use crate::ids::Offset;
 use crate::time::Timestamp;
-use crate::wait::Turns;
+use crate::wait::Semaphore;
 
 mod ahead;
 mod checked;
@@ -105,7 +105,7 @@ pub(crate) struct Segment<E: Env> {
     /// How often in a row the writer could not read the file's last block.
     pub failed_reads: Cell<u32>,
     /// One task at a time builds the index.
-    pub index_turns: OnceCell<Turns>,
+    pub index_turns: OnceCell<Semaphore>,
     /// The writer has asked for that.
     pub indexing: Cell<bool>,
     /// A task writes the index file.

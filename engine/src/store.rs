@@ -21,7 +21,7 @@ use crate::journal::{self, Journal, Outcome, Replayed};
 use crate::log::recovery::Expected;
 use crate::log::{Disk, Log, Shared, WritePath, Writeback};
 use crate::meter::Meter;
-use crate::wait::Turns;
+use crate::wait::Semaphore;
 
 mod error;
 mod options;
@@ -84,7 +84,7 @@ struct Inner<E: Env> {
     /// The logs that were opened by name.
     logs: RefCell<BTreeMap<String, Log<E>>>,
     /// One change of the phase or of the logs at a time.
-    turns: Turns,
+    turns: Semaphore,
 }
 
 /// The phases only follow each other in this order.
@@ -182,7 +182,7 @@ impl<E: Env> Store<E> {
             journal_bytes: Cell::default(),
             damaged: RefCell::default(),
             logs: RefCell::default(),
-            turns: Turns::default(),
+            turns: Semaphore::default(),
         }))
     }
 

@@ -1,5 +1,5 @@
 //! Waiting without a runtime: [`Watch`] wakes tasks when a number reaches a value, [`Gate`] lets a
-//! shutdown wait for everyone who is still inside, [`Turns`] lets them in a few at a time, and a
+//! shutdown wait for everyone who is still inside, [`Semaphore`] lets them in a few at a time, and a
 //! [`FairSemaphore`] does so round robin by key. Only wakers are used, so all behave alike under
 //! io_uring and under the simulator. Shard-local (`Rc`): never crosses a lane.
 
@@ -232,10 +232,10 @@ impl Drop for Pass {
 
 /// Lets a few tasks at a time proceed, in the order in which they ask: one by default. Cloning shares it.
 #[derive(Clone, Default)]
-pub struct Turns(Rc<TurnsState>);
+pub struct Semaphore(Rc<SemaphoreState>);
 
 #[derive(Default)]
-struct TurnsState {
+struct SemaphoreState {
     /// The next number that is given out.
     next: Cell<u64>,
     /// The highest number that may proceed.
@@ -250,7 +250,7 @@ struct TurnsState {
     surplus: Cell<u64>,
 }
 
-/// The shared [`Turns`] that a task has or waits for. Tasks of other groups may wait behind it, so a
+/// The shared [`Semaphore`] that a task has or waits for. Tasks of other groups may wait behind it, so a
 /// scheduler must not delay it for its own group's sake (priority inheritance).
 #[derive(Default)]
 pub(crate) struct Claims(Option<Rc<()>>);
@@ -274,24 +274,25 @@ impl Claims {
     }
 }
 
-/// One of the [`Turns`]; the next one begins when it is dropped.
-pub struct Turn {
-    of: Turns,
+/// One of the [`Semaphore`]; the next one begins when it is dropped.
+pub struct SemaphorePermit {
+    of: Semaphore,
     number: u64,
     _claim: Option<Rc<()>>,
 }
 
-impl Turns {
+impl Semaphore {
     /// Turns for so many tasks at a time; at least 1.
-    pub fn new(at_once: u64) -> Turns {
-        let turns = Turns::default();
+    pub fn new(at_once: u64) -> Semaphore {
+        let turns = Semaphore::default();
         turns.resize(at_once);
         turns
     }
 
     /// The same for tasks of one scheduling group. They get no precedence over its other tasks.
-    pub fn private(at_once: u64) -> Turns {
-        let turns = Turns(Rc::new(TurnsState { is_private: true, ..TurnsState::default() }));
+    pub fn private(at_once: u64) -> Semaphore {
+        let turns =
+            Semaphore(Rc::new(SemaphoreState { is_private: true, ..SemaphoreState::default() }));
         turns.resize(at_once);
         turns
     }
@@ -318,17 +319,18 @@ impl Turns {
     }
 
     /// Waits for the next free turn.
-    pub async fn take(&self) -> Turn {
+    pub async fn take(&self) -> SemaphorePermit {
         let number = self.0.next.replace(self.0.next.get() + 1);
         let claim = || CLAIMS.with_borrow_mut(|claims| claims.get_or_insert_default().clone());
-        let turn = Turn { of: self.clone(), number, _claim: (!self.0.is_private).then(claim) };
+        let turn =
+            SemaphorePermit { of: self.clone(), number, _claim: (!self.0.is_private).then(claim) };
         // This watch is never closed.
         let _ = self.0.now.reach(number).await;
         turn
     }
 }
 
-impl Turn {
+impl SemaphorePermit {
     /// Spends the turn on work for a blocking thread. That work cannot be cancelled, so the turn lasts
     /// until its end, even if the caller stops waiting. Callers that leave would take all threads otherwise.
     pub async fn spawn_blocking<E: Env, T: Send + 'static>(
@@ -358,7 +360,7 @@ async fn spawn_blocking_holding<E: Env, T: Send + 'static>(
     done.1.take().expect("it is set before the watch rises")
 }
 
-impl Drop for Turn {
+impl Drop for SemaphorePermit {
     fn drop(&mut self) {
         if self.of.0.now.value() < self.number {
             self.of.0.left.borrow_mut().insert(self.number);
@@ -368,7 +370,7 @@ impl Drop for Turn {
     }
 }
 
-impl TurnsState {
+impl SemaphoreState {
     /// Lets the next task in.
     fn release(&self) {
         if self.surplus.get() > 0 {
@@ -389,7 +391,7 @@ mod tests {
 
     #[test]
     fn a_task_that_leaves_the_queue_lets_nobody_in() {
-        let turns = Turns::new(2);
+        let turns = Semaphore::new(2);
         block_on(async {
             let (_first, second) = (turns.take().await, turns.take().await);
             assert!(poll_once(turns.take()).await.is_none());
@@ -403,7 +405,7 @@ mod tests {
 
     #[test]
     fn fewer_turns_take_effect_as_the_present_ones_end() {
-        let turns = Turns::new(3);
+        let turns = Semaphore::new(3);
         block_on(async {
             let mut held = vec![turns.take().await, turns.take().await, turns.take().await];
             turns.resize(1);
@@ -421,7 +423,7 @@ mod tests {
     fn a_turn_lasts_as_long_as_its_work() {
         let sim = crate::env::sim::Sim::new(1);
         let (node, turns, (worked, has_worked)) =
-            (sim.node(), Turns::new(1), std::sync::mpsc::channel());
+            (sim.node(), Semaphore::new(1), std::sync::mpsc::channel());
         let env = node.env();
         let ended = node.run(async {
             let left =
@@ -491,7 +493,7 @@ mod tests {
 
     #[test]
     fn turns_come_in_the_order_in_which_they_are_asked_for() {
-        let turns = Turns::default();
+        let turns = Semaphore::default();
         block_on(async {
             let first = turns.take().await;
             let mut others: Vec<_> = (0..4).map(|_| Box::pin(turns.take())).collect();

@@ -17,7 +17,7 @@ use coordinator::cluster::tiers::Tier;
 use engine::epochs::{EpochStart, Epochs};
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::time::Instant;
-use engine::wait::{Turns, Watch};
+use engine::wait::{Semaphore, Watch};
 use futures_lite::future;
 use replication::partition::tiered::LoadPrefix;
 use replication::tier::TierExtent;
@@ -65,11 +65,11 @@ pub struct Archive {
     is_ticking: Cell<bool>,
     /// Rises when a topic's objects are to be deleted.
     purges: Watch,
-    evictions: Turns,
-    expiries: Turns,
-    leads: Turns,
+    evictions: Semaphore,
+    expiries: Semaphore,
+    leads: Semaphore,
     /// One for each object that is read from its log or on its way.
-    uploads: Turns,
+    uploads: Semaphore,
     /// The mean time for the upload of a large object; zero before the first.
     upload_time: Cell<Duration>,
     manifests: RefCell<metadata::Manifests>,
@@ -163,11 +163,11 @@ impl Archive {
             jobs: RefCell::default(),
             is_ticking: Cell::new(false),
             purges: Watch::new(0),
-            evictions: Turns::new(ROUNDS_MAX),
-            expiries: Turns::new(ROUNDS_MAX),
-            leads: Turns::new(ROUNDS_MAX),
+            evictions: Semaphore::new(ROUNDS_MAX),
+            expiries: Semaphore::new(ROUNDS_MAX),
+            leads: Semaphore::new(ROUNDS_MAX),
             upload_time: Cell::default(),
-            uploads: Turns::new((sizes.uploads / sizes.object).max(1) as u64),
+            uploads: Semaphore::new((sizes.uploads / sizes.object).max(1) as u64),
             manifests: RefCell::default(),
             bad: RefCell::default(),
             cache: reads::Cache::default(),

@@ -10,7 +10,7 @@ use super::DIR;
 use super::frame::{Header, Kind};
 use crate::env::{Env, File, Open, Trouble};
 use crate::mutants::{Mutant, is_active};
-use crate::wait::Turns;
+use crate::wait::Semaphore;
 
 /// The pause before a step is tried again that has lacked space, descriptors or memory.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -24,7 +24,7 @@ pub(super) struct HeaderFile<E: Env> {
     /// Present once it is created.
     file: OnceCell<E::File>,
     stored: Cell<Header>,
-    turns: Turns,
+    turns: Semaphore,
     /// `None` unless the file exists: the name may be another journal's then.
     path: RefCell<Option<PathBuf>>,
 }
@@ -39,7 +39,7 @@ impl<E: Env> HeaderFile<E> {
             name: index.to_string(),
             file: OnceCell::new(),
             stored: Header { session, live_from: [1, 1] }.into(),
-            turns: Turns::default(),
+            turns: Semaphore::default(),
             path: None.into(),
         }
     }

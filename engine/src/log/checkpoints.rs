@@ -13,7 +13,7 @@ use crate::env::{Env, Queue, Trouble};
 use crate::ids::Offset;
 use crate::mutants::is_active;
 use crate::producers::Producers;
-use crate::wait::Turn;
+use crate::wait::SemaphorePermit;
 
 /// A checkpoint waits for the high watermark until so many times [`Bounds::checkpoint_bytes`](super::Bounds) are appended.
 const HELD_INTERVALS_MAX: u64 = 4;
@@ -108,7 +108,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Waits for the turn, but not behind a step that waits for room: the caller may be on its way to make some.
-    pub(super) async fn turn_unless_full(&self) -> io::Result<Turn> {
+    pub(super) async fn turn_unless_full(&self) -> io::Result<SemaphorePermit> {
         self.unless_full(self.checkpoint_turns.take()).await
     }
 
@@ -122,7 +122,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Moves the start in memory.
-    pub(super) fn advance_start(&self, _turn: &Turn, to: Offset) {
+    pub(super) fn advance_start(&self, _turn: &SemaphorePermit, to: Offset) {
         let mut state = self.state.borrow_mut();
         // The log may have been truncated since the caller chose the start.
         state.start = state.start.max(to.min(state.end()));
@@ -132,7 +132,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Writes a checkpoint to both slots, so that damage to one brings nothing back.
-    pub(super) async fn write_both(&self, turn: &Turn) -> io::Result<()> {
+    pub(super) async fn write_both(&self, turn: &SemaphorePermit) -> io::Result<()> {
         self.write_checkpoint(turn).await?;
         self.write_checkpoint(turn).await?;
         match self.checkpoint.get().marked_start {
@@ -145,7 +145,7 @@ impl<E: Env> Inner<E> {
     /// nothing back.
     pub(super) async fn store_both(
         &self,
-        _turn: &Turn,
+        _turn: &SemaphorePermit,
         mut checkpoint: Checkpoint,
     ) -> io::Result<()> {
         for _ in 0..2 {
@@ -156,7 +156,7 @@ impl<E: Env> Inner<E> {
         Ok(())
     }
 
-    async fn write_checkpoint(&self, _turn: &Turn) -> io::Result<()> {
+    async fn write_checkpoint(&self, _turn: &SemaphorePermit) -> io::Result<()> {
         let before = self.checkpoint.get();
         let (checkpoint, synced, put_bytes) = {
             let state = self.state.borrow();

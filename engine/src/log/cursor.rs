@@ -9,7 +9,7 @@ use super::index_file::SCAN_BYTES_MAX;
 use crate::batch::{Batch, HEADER_BYTES, Header, ShapeError};
 use crate::env::{Caching, Env, File, Slice, is_unreadable, noting_miss};
 use crate::segment::Segment;
-use crate::wait::{Turn, Turns};
+use crate::wait::{Semaphore, SemaphorePermit};
 
 /// Largest piece that is read at once while walking, in bytes (one larger batch is read whole).
 const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -24,7 +24,7 @@ pub(crate) struct Cursor<E: Env> {
     chunk: Option<(u64, Slice)>,
     chunk_bytes: usize,
     /// See [`Cursor::take_turns`]; with the turn of the batch in `chunk`.
-    long: Option<Box<(Turns, Option<Turn>)>>,
+    long: Option<Box<(Semaphore, Option<SemaphorePermit>)>>,
 }
 
 /// Where the bytes are.
@@ -83,7 +83,7 @@ impl<E: Env> Cursor<E> {
 
     /// From now on it holds a batch of over [`SCAN_BYTES_MAX`] only with one of these turns, and until its next step.
     /// For walks that many logs make at once, and that no budget counts.
-    pub fn take_turns(&mut self, turns: &Turns) {
+    pub fn take_turns(&mut self, turns: &Semaphore) {
         self.long = Some(Box::new((turns.clone(), None)));
     }
 

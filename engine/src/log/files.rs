@@ -16,7 +16,7 @@ use std::rc::{Rc, Weak};
 use super::{Inner, Log, Shared};
 use crate::env::{Env, File, Queue};
 use crate::segment::Segment;
-use crate::wait::Turns;
+use crate::wait::Semaphore;
 
 /// Most logs that are flushed at a time to give up their claims.
 const CLOSING_MAX: u64 = 8;
@@ -40,7 +40,7 @@ pub(super) struct OpenFiles<E: Env> {
     claims_max: Cell<Option<usize>>,
     /// The most files that are read and that are written, if they are fewer than the bounds say.
     pub share: Cell<Option<(usize, usize)>>,
-    closing: Turns,
+    closing: Semaphore,
     /// Each running flush holds a clone.
     pub flushes: Rc<()>,
 }
@@ -56,7 +56,7 @@ impl<E: Env> Default for OpenFiles<E> {
             claims_max,
             flushes,
             share: Cell::new(None),
-            closing: Turns::new(CLOSING_MAX),
+            closing: Semaphore::new(CLOSING_MAX),
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::segment::markers::Ended;
 use crate::segment::offset_gaps::{KnownGaps, OffsetGaps};
 use crate::segment::{Segment, index_path};
 use crate::time::Timestamp;
-use crate::wait::Turns;
+use crate::wait::Semaphore;
 
 /// A scan gives up its turn and its memory after so many bytes. A batch that is longer counts as long.
 pub(super) const SCAN_BYTES_MAX: usize = 4 << 20;
@@ -29,19 +29,19 @@ const RECOVERING_MAX: u64 = 4;
 /// The turns of a shard's scans for an index. One client can start a scan in each of its segments, and each
 /// scan holds a batch.
 pub(super) struct Scans {
-    short: Turns,
+    short: Semaphore,
     /// Recovery and truncation take it, too.
-    pub(super) long: Turns,
+    pub(super) long: Semaphore,
     /// The scans of a recovery that read much. Writes, and with them the probe of the device, wait behind their reads.
-    pub(super) recovering: Turns,
+    pub(super) recovering: Semaphore,
 }
 
 impl Default for Scans {
     fn default() -> Scans {
         Scans {
-            short: Turns::new(SCANS_MAX),
-            long: Turns::default(),
-            recovering: Turns::new(RECOVERING_MAX),
+            short: Semaphore::new(SCANS_MAX),
+            long: Semaphore::default(),
+            recovering: Semaphore::new(RECOVERING_MAX),
         }
     }
 }
@@ -246,7 +246,7 @@ impl<E: Env> Inner<E> {
         while !segment.is_indexed() {
             let (log, its) = (self.strong(), segment.clone());
             let build = async move {
-                let _turn = its.index_turns.get_or_init(Turns::default).take().await;
+                let _turn = its.index_turns.get_or_init(Semaphore::default).take().await;
                 log.build_index(&its).await
             };
             match self.complete(Queue::Request, Box::pin(build)).await {

@@ -44,7 +44,7 @@ use crate::producers::Producers;
 use crate::segment::index::Index;
 use crate::segment::{Segment, index_path, log_path, parse_index_name, parse_log_name};
 use crate::time::Timestamp;
-use crate::wait::{Gate, Turns, Watch};
+use crate::wait::{Gate, Semaphore, Watch};
 
 pub mod cases;
 mod extent;
@@ -320,7 +320,7 @@ impl<E: Env> Log<E> {
             checkpoint: checkpoint.into(),
             committed: committed.into(),
             promise: Promise::new(&shared.disk),
-            checkpoint_turns: Turns::default(),
+            checkpoint_turns: Semaphore::default(),
             waits_for_room: Watch::new(0),
             has_changed: false.into(),
             claim: None.into(),

@@ -20,7 +20,7 @@ use crate::progress::Progress;
 use crate::segment::output::Output;
 use crate::segment::tail::Write;
 use crate::segment::{Segment, log_path};
-use crate::wait::Turn;
+use crate::wait::SemaphorePermit;
 
 /// One reservation takes at most this part of the volume's free space.
 const RESERVED_SHARE: u64 = 256;
@@ -76,7 +76,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Waits for a turn among the background writes, unless a task waits for this one.
-    async fn permit_to_write(&self) -> Option<Turn> {
+    async fn permit_to_write(&self) -> Option<SemaphorePermit> {
         let (awaited, next) = {
             let state = self.state.borrow();
             (state.watches.awaited.clone(), state.progress.stored().value() + 1)

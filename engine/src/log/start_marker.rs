@@ -12,7 +12,7 @@ use super::checkpoints::CheckpointState;
 use crate::env::{Entry, Env, Queue};
 use crate::ids::Offset;
 use crate::mutants::{StoreMutant, is_active};
-use crate::wait::Turn;
+use crate::wait::SemaphorePermit;
 
 const SUFFIX: &str = ".start";
 
@@ -62,7 +62,7 @@ impl<E: Env> Inner<E> {
         self.complete(Queue::Storage, mark).await.unwrap_or(Ok(false))
     }
 
-    async fn write_marker(&self, turn: &Turn, to: Offset) -> io::Result<bool> {
+    async fn write_marker(&self, turn: &SemaphorePermit, to: Offset) -> io::Result<bool> {
         let start = to.max(self.state.borrow().start);
         if start <= self.stored_start() || !self.may_mark(start) {
             return Ok(start <= self.stored_start());
@@ -85,7 +85,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Removes the markers, once both checkpoint files have the start.
-    pub(super) async fn unmark_start(&self, _turn: &Turn) -> io::Result<()> {
+    pub(super) async fn unmark_start(&self, _turn: &SemaphorePermit) -> io::Result<()> {
         self.patiently(async || remove_markers(&self.env, &self.dir).await).await?;
         let marked_start = Offset::ZERO;
         self.checkpoint.update(|stored| CheckpointState { marked_start, ..stored });

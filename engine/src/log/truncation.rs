@@ -36,7 +36,7 @@ use crate::producers::{Producers, Truncated};
 use crate::segment::index::Index;
 use crate::segment::{Segment, index_path, log_path};
 use crate::time::Timestamp;
-use crate::wait::{Turn, Watch};
+use crate::wait::{SemaphorePermit, Watch};
 
 /// Why a log was not truncated. Unless its device failed, it is as it was.
 #[derive(Debug, thiserror::Error)]
@@ -305,7 +305,7 @@ impl<E: Env> Inner<E> {
     /// Makes the log end at `cut`.
     async fn cut(
         &self,
-        turn: &Turn,
+        turn: &SemaphorePermit,
         cut: Cut<E>,
         copy: Option<&CutCopy>,
     ) -> Result<(), TruncateError> {
@@ -363,7 +363,7 @@ impl<E: Env> Inner<E> {
     /// Makes the log empty, at the end of `prefix`.
     async fn empty(
         &self,
-        turn: &Turn,
+        turn: &SemaphorePermit,
         prefix: Prefix,
         copy: Option<&CutCopy>,
     ) -> Result<(), TruncateError> {

@@ -16,7 +16,7 @@ use crate::backlog::Backlog;
 use crate::cache::Cache;
 use crate::env::{Env, Queue};
 use crate::time::Instant;
-use crate::wait::{Turn, Turns};
+use crate::wait::{Semaphore, SemaphorePermit};
 
 /// One write at a time runs that nobody waits for. While more logs than this wait for theirs …
 const QUEUE_LEN_MAX: usize = 8;
@@ -36,8 +36,8 @@ pub(crate) struct Writeback<E: Env> {
     pub backlog: Rc<Backlog>,
     /// Segments are written by direct I/O.
     pub is_direct: bool,
-    permit: Turns,
-    extra_permits: Turns,
+    permit: Semaphore,
+    extra_permits: Semaphore,
     /// Each log that waits for a permit has a clone.
     waiting: Rc<()>,
     /// The task that watches the list owns it, because the logs own this.
@@ -57,8 +57,8 @@ impl<E: Env> Writeback<E> {
             backlog: cache.backlog.clone(),
             cache,
             is_direct,
-            permit: Turns::default(),
-            extra_permits: Turns::new(EXTRA_WRITES_MAX),
+            permit: Semaphore::default(),
+            extra_permits: Semaphore::new(EXTRA_WRITES_MAX),
             waiting: Rc::default(),
             deferred: RefCell::default(),
             tickets: Cell::new(0),
@@ -78,7 +78,7 @@ impl<E: Env> Writeback<E> {
     }
 
     /// Waits for the turn of a write that nobody waits for.
-    pub async fn permit(&self) -> Turn {
+    pub async fn permit(&self) -> SemaphorePermit {
         let waiting = self.waiting.clone();
         let first = self.permit.take();
         if Rc::strong_count(&waiting) - 1 <= QUEUE_LEN_MAX {

@@ -34,7 +34,7 @@ const RENEWERS_BYTES_MAX: usize = 64 << 10;
 
 /// A renewal needs no ACL and makes the controller scan all tokens, so a shard sends one at a time.
 #[derive(Default)]
-struct Renewals(engine::wait::Turns);
+struct Renewals(engine::wait::Semaphore);
 
 /// Answers CreateDelegationToken.
 pub async fn create<E: NetEnv>(

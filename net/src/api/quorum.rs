@@ -12,7 +12,7 @@ use coordinator::controller::DirState;
 use coordinator::quorum::{Progress, Status};
 use engine::ids::{BrokerId, Offset};
 use engine::time::Timestamp;
-use engine::wait::Turns;
+use engine::wait::Semaphore;
 use wire::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, ReplicaState, ResponsePartition,
     ResponseTopic,
@@ -76,13 +76,13 @@ pub async fn describe_quorum<E: NetEnv>(
 /// A shard forwards one request at a time, and keeps its link to the leader. So clients cannot use up a
 /// controller's connections, or this machine's ports.
 struct Forwarding<E: NetEnv> {
-    turns: Turns,
+    turns: Semaphore,
     link: Cell<Option<(BrokerId, Link<E>)>>,
 }
 
 impl<E: NetEnv> Default for Forwarding<E> {
     fn default() -> Forwarding<E> {
-        Forwarding { turns: Turns::default(), link: Cell::new(None) }
+        Forwarding { turns: Semaphore::default(), link: Cell::new(None) }
     }
 }
 

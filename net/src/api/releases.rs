@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use engine::time::Instant;
-use engine::wait::Turns;
+use engine::wait::Semaphore;
 use security::Security;
 use wire::health::{
     CertificateOfListener, DescribeHealthRequest, DescribeHealthResponse, HealthOfDir,
@@ -26,7 +26,7 @@ const KEPT_FOR: Duration = Duration::from_millis(500);
 /// The last answers to a shard, and until when they count.
 #[derive(Default)]
 struct Heard {
-    turns: Turns,
+    turns: Semaphore,
     last: RefCell<Option<(Instant, Vec<ReleaseOfNode<'static>>)>>,
 }
 

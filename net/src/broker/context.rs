@@ -21,7 +21,7 @@ use engine::config::LogConfig;
 use engine::env::Queue;
 use engine::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use engine::time::{Clock, Instant};
-use engine::wait::{Gate, Turns, Watch};
+use engine::wait::{Gate, Semaphore, Watch};
 use futures_lite::future;
 
 use crate::broker::admission::queues::{Place, Queues, Work};
@@ -84,7 +84,7 @@ pub(crate) struct MetadataView {
     /// On shard 0: raised to the offset of the image that every shard has.
     pub published: Watch,
     /// On shard 0: held while an image is on its way to the others, or a partition between two of them.
-    pub publishing: Turns,
+    pub publishing: Semaphore,
     /// On shard 0: how many replicas the images have given this broker.
     pub added: Watch,
     /// Settings that may change while the broker runs, as the image has them.
@@ -148,7 +148,7 @@ impl<E: NetEnv> ShardContext<E> {
                 image: RefCell::new(Arc::new(Image::empty())),
                 image_offset: Watch::new(0),
                 published: Watch::new(0),
-                publishing: Turns::private(1),
+                publishing: Semaphore::private(1),
                 added: Watch::new(0),
                 dynamic: RefCell::new(Rc::new(dynamic)),
                 resignations: RefCell::new(None),

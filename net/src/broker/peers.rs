@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use engine::ids::BrokerId;
 use engine::time::Instant;
-use engine::wait::Turns;
+use engine::wait::Semaphore;
 use wire::Request;
 
 use crate::broker::context::ShardContext;
@@ -30,7 +30,7 @@ type Idle<E> = Vec<(Link<E>, Instant)>;
 /// The idle connections of one shard to other brokers.
 pub struct Peers<E: NetEnv> {
     idle: RefCell<BTreeMap<BrokerId, Idle<E>>>,
-    calls: RefCell<BTreeMap<BrokerId, Turns>>,
+    calls: RefCell<BTreeMap<BrokerId, Semaphore>>,
 }
 
 impl<E: NetEnv> Default for Peers<E> {
@@ -52,7 +52,7 @@ impl<E: NetEnv> Peers<E> {
         within: Duration,
     ) -> Result<ResponseFrame, LinkError> {
         let calls =
-            self.calls.borrow_mut().entry(to).or_insert_with(|| Turns::new(CALLS_MAX)).clone();
+            self.calls.borrow_mut().entry(to).or_insert_with(|| Semaphore::new(CALLS_MAX)).clone();
         let until = cx.env().now().after(within);
         let _turn = in_time(cx, Some(until), calls.take()).await.ok_or(LinkError::Closed)?;
         let mut link = match self.idle(to).await {

@@ -21,7 +21,7 @@ use std::rc::Rc;
 
 use coordinator::image::delta::Delta;
 use engine::ids::TopicPartition;
-use engine::wait::{Turns, Watch};
+use engine::wait::{Semaphore, Watch};
 use futures_lite::future::BoxedLocal;
 use replication::Partition;
 
@@ -98,7 +98,7 @@ pub(crate) struct Inner<E: NetEnv> {
     /// The partitions that its connections watch between two Fetch requests.
     pub kept_slots: Cell<usize>,
     /// Clients' requests on their way to the controller.
-    deciding: Turns,
+    deciding: Semaphore,
     /// The memory that connections hold on this shard.
     pub budget: Budget,
     pub spare: Spare,

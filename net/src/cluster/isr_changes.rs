@@ -9,7 +9,7 @@ use coordinator::controller::{IsrChange, Reply, Request};
 use coordinator::runtime::Answer;
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerEpoch, BrokerId};
-use engine::wait::{Turns, Watch};
+use engine::wait::{Semaphore, Watch};
 use futures_lite::future;
 
 use crate::broker::shard::isr::CHANGES_MAX;
@@ -28,7 +28,7 @@ struct Proposal {
 #[derive(Default)]
 pub(super) struct IsrChanges {
     waiting: RefCell<VecDeque<Proposal>>,
-    sending: Turns,
+    sending: Semaphore,
 }
 
 impl IsrChanges {

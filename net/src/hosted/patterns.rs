@@ -15,7 +15,7 @@ use coordinator::group::consumer::topics::{Matches, Topics, View};
 use coordinator::group::request::{Reply, Request};
 use engine::env::Queue;
 use engine::time::Instant;
-use engine::wait::Turns;
+use engine::wait::Semaphore;
 
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -43,13 +43,13 @@ const NAME_BYTES: usize = 48;
 #[derive(Default)]
 pub struct Searches {
     /// The right to compare the names of topics.
-    steps: Turns,
+    steps: Semaphore,
     /// The same for other names. One of 32 KB may take a second, and no join must wait for that.
-    pub(crate) long_steps: Turns,
+    pub(crate) long_steps: Semaphore,
     /// The right to make a list of names for a search. No budget counts it, so requests wait without one.
-    pub(crate) lists: Turns,
+    pub(crate) lists: Semaphore,
     /// The right to re-evaluate all expressions.
-    looks: Turns,
+    looks: Semaphore,
     /// Whether a task is waiting to do that.
     is_due: Cell<bool>,
     /// When it was done last.
@@ -92,7 +92,7 @@ async fn timed_search<E: NetEnv>(shard: &Shard<E>, text: &str) -> (Found, Durati
 /// The names that match an expression, or a message that says why it is invalid; and the time of the work.
 pub async fn among<E: NetEnv, N: Send + Sync + 'static>(
     shard: &Shard<E>,
-    steps: &Turns,
+    steps: &Semaphore,
     text: &str,
     of: Arc<N>,
     names: impl Fn(&N) -> Box<dyn Iterator<Item = &str> + '_> + Copy + Send + 'static,

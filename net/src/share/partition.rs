@@ -14,7 +14,7 @@ use engine::env::Queue;
 use engine::histogram::raise;
 use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 use engine::time::{Instant, Timestamp};
-use engine::wait::{self, Turns, Watch};
+use engine::wait::{self, Semaphore, Watch};
 use futures_lite::future;
 use replication::{Isolation, Partition};
 use wire::ErrorCode;
@@ -90,9 +90,9 @@ pub(super) struct SharePartition<E: NetEnv> {
     /// The counts that the metrics have.
     reported: Cell<Counts>,
     /// One fetch reads at a time: others would read the same records.
-    pub reads: Turns,
+    pub reads: Semaphore,
     /// Only the fetch that has waited longest watches for records, so new ones wake one member and not all.
-    pub waiters: Turns,
+    pub waiters: Semaphore,
     pub density: Cell<Density>,
     /// Whether it is in its group's [`SaveQueue`].
     pub is_queued: Cell<bool>,
@@ -182,8 +182,8 @@ fn begin<E: NetEnv>(
         error: Cell::new(None),
         used_at: Cell::new(now),
         reported: Cell::default(),
-        reads: Turns::new(1),
-        waiters: Turns::new(1),
+        reads: Semaphore::new(1),
+        waiters: Semaphore::new(1),
         density: Cell::default(),
         is_queued: Cell::new(false),
         is_writing_letters: Cell::new(false),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use engine::ids::TopicPartition;
-use engine::wait::{Turn, Turns, Watch};
+use engine::wait::{Semaphore, SemaphorePermit, Watch};
 
 use super::uncommitted::OfShard;
 
@@ -30,8 +30,8 @@ struct Inner {
     first_timed: Watch,
     /// Raised with each notice.
     count: Watch,
-    deleting: Turns,
-    preparing: Turns,
+    deleting: Semaphore,
+    preparing: Semaphore,
     copied_bytes: Cell<usize>,
     uncommitted: Rc<OfShard>,
     newcomers: Rc<()>,
@@ -55,7 +55,7 @@ impl Default for Notices {
 impl Notices {
     /// The list of one shard. All shards of a broker get the same counter, which begins at zero.
     pub fn new(uncommitted_mib: Arc<AtomicU64>) -> Notices {
-        let deleting = Turns::new(DELETING_MAX);
+        let deleting = Semaphore::new(DELETING_MAX);
         let uncommitted = Rc::new(OfShard::new(uncommitted_mib));
         Notices(Rc::new(Inner {
             noted: RefCell::default(),
@@ -63,7 +63,7 @@ impl Notices {
             first_timed: Watch::new(0),
             count: Watch::new(0),
             deleting,
-            preparing: Turns::new(PREPARING_MAX),
+            preparing: Semaphore::new(PREPARING_MAX),
             copied_bytes: Cell::new(0),
             uncommitted,
             newcomers: Rc::default(),
@@ -110,12 +110,12 @@ impl Notices {
     }
 
     /// Waits until one more follower of the shard may move its start.
-    pub(super) async fn turn_to_delete(&self) -> Turn {
+    pub(super) async fn turn_to_delete(&self) -> SemaphorePermit {
         self.0.deleting.take().await
     }
 
     /// Waits until one more follower of the shard may prepare its log for a leader.
-    pub(super) async fn turn_to_prepare(&self) -> Turn {
+    pub(super) async fn turn_to_prepare(&self) -> SemaphorePermit {
         self.0.preparing.take().await
     }
 

@@ -8,7 +8,7 @@ use engine::ids::{Offset, TopicPartition};
 use engine::log::Prefix;
 use engine::mutants::is_active;
 use engine::producers::ProducerLimits;
-use engine::wait::Turns;
+use engine::wait::Semaphore;
 
 use super::Archive;
 use crate::bucket::{Cause, Fault};
@@ -25,7 +25,7 @@ pub(super) struct Manifests {
     uses: u64,
     bytes: usize,
     /// Readers of one key get it once.
-    loading: BTreeMap<String, Turns>,
+    loading: BTreeMap<String, Semaphore>,
 }
 
 impl Manifests {
@@ -112,7 +112,7 @@ impl Archive {
             .borrow_mut()
             .loading
             .entry(key.into())
-            .or_insert_with(|| Turns::new(1))
+            .or_insert_with(|| Semaphore::new(1))
             .clone();
         let begun = self.host.now();
         let _turn = turns.take().await;

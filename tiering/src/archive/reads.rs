@@ -15,7 +15,7 @@ use engine::env::Slice;
 use engine::ids::{Offset, TopicPartition};
 use engine::log::Limit;
 use engine::time::Instant;
-use engine::wait::{Turns, Watch};
+use engine::wait::{Semaphore, Watch};
 
 use super::Archive;
 use crate::block::Block;
@@ -98,7 +98,7 @@ pub(super) struct Cache {
     /// Rises when a run is complete, taken or gone.
     changes: Watch,
     /// Downloads wait for memory in order.
-    queue: Turns,
+    queue: Semaphore,
     /// When a reader has last got room.
     admitted: Cell<Instant>,
 }

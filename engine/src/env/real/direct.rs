@@ -11,7 +11,7 @@ use super::{RealEnv, paced, syscalls};
 use crate::env::descriptor::Descriptor;
 use crate::env::read_buffer::ReadBuffer;
 use crate::env::{BLOCK_ALIGN, Env, Slice};
-use crate::wait::Turn;
+use crate::wait::SemaphorePermit;
 
 /// A read that has its descriptor and its memory.
 pub(super) struct DirectRead {
@@ -40,7 +40,7 @@ impl DirectRead {
     }
 
     /// The bytes of the range; fewer only at the end of the file.
-    pub async fn run(self, permit: Option<Turn>) -> io::Result<Slice> {
+    pub async fn run(self, permit: Option<SemaphorePermit>) -> io::Result<Slice> {
         let DirectRead { env, device, file, direct, range, mut buffer } = self;
         let (skip, len) = (range.start as usize % BLOCK_ALIGN, (range.end - range.start) as usize);
         let (pos, blocks) = (range.start - skip as u64, paced::blocks(range.start, len));

@@ -27,7 +27,7 @@ use crate::env::{
 };
 use crate::histogram::Histogram;
 use crate::time::Instant;
-use crate::wait::Turn;
+use crate::wait::SemaphorePermit;
 
 /// The kernel runs a ring's writes one at a time for each of 64 hashes of the inode, so a write can
 /// be stuck behind one to another, stalled device. After this time it is taken back and given to a thread.
@@ -146,7 +146,7 @@ impl RealFile {
         skip: usize,
         pos: u64,
         flags: libc::c_int,
-        mut permit: Option<Turn>,
+        mut permit: Option<SemaphorePermit>,
     ) -> io::Result<(usize, Vec<B>)> {
         let env = &self.env;
         let now = env.now();
@@ -288,7 +288,7 @@ impl RealFile {
         read.map_err(counted)
     }
 
-    async fn flush(&self, permit: Option<Turn>) -> io::Result<()> {
+    async fn flush(&self, permit: Option<SemaphorePermit>) -> io::Result<()> {
         let begun = self.env.now();
         self.waiting.update(|(_, end)| (end, end));
         let flushed = match self.env.ring() {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::time::Instant;
-use crate::wait::{Turn, Turns};
+use crate::wait::{Semaphore, SemaphorePermit};
 
 /// Most operations of one kind that all shards together run on a device, as long as each keeps [`AT_ONCE_MIN`]. Each takes a
 /// thread, or a worker of the kernel. Flushes that overlap share a commit of the file system's journal, and a flush of
@@ -32,7 +32,7 @@ impl Users {
 
 /// One shard's permits for one kind of operation.
 pub(super) struct Quota {
-    permits: Turns,
+    permits: Semaphore,
     users: Arc<Users>,
     shard: usize,
     review_at: Cell<Instant>,
@@ -41,7 +41,7 @@ pub(super) struct Quota {
 
 impl Quota {
     pub fn new(users: &Arc<Users>, shard: usize) -> Quota {
-        let permits = Turns::new(AT_ONCE_MIN);
+        let permits = Semaphore::new(AT_ONCE_MIN);
         Quota {
             permits,
             users: users.clone(),
@@ -56,7 +56,7 @@ impl Quota {
         Quota { share_max, ..self }
     }
 
-    pub async fn take(&self, now: Instant) -> Turn {
+    pub async fn take(&self, now: Instant) -> SemaphorePermit {
         if now >= self.review_at.get() {
             self.review_at.set(now.after(REVIEW_EVERY));
             self.users.0[self.shard].store(now.after(USER_FOR).nanos(), Relaxed);

@@ -1,7 +1,7 @@
 //! The start of shards. `tests/real/contract.rs` tries their files, timers and tasks.
 
 use super::*;
-use crate::wait::{Turns, Watch};
+use crate::wait::{Semaphore, Watch};
 
 #[test]
 fn every_shard_gets_its_own_end_and_a_common_clock() {
@@ -237,7 +237,7 @@ fn a_task_with_a_shared_turn_does_not_wait_behind_its_own_crowd() {
             let work = async move {
                 pieces_in_between(&its, &done).await;
                 let sum = || done.iter().map(Cell::get).sum::<u64>();
-                let turn = Turns::new(1).take().await;
+                let turn = Semaphore::new(1).take().await;
                 let (_turn, before) = (has_turn.then_some(turn), sum());
                 for _ in 0..20 {
                     spin(&its, TURN_BUDGET);

@@ -28,7 +28,7 @@ use crate::log::cursor::{Cursor, Step};
 use crate::log::holes::Holes;
 use crate::log::index_file::read_summary;
 use crate::segment::{SECTOR, log_path};
-use crate::wait::Turns;
+use crate::wait::Semaphore;
 
 /// Bytes that are read at once: four batches of the Java producer's default size.
 const READ_BYTES: usize = 64 << 10;
@@ -70,7 +70,7 @@ pub(super) struct Audit<'a, E: Env> {
     pub slots: &'a Slots,
     pub extent: Option<Extent>,
     /// See [`Cursor::take_turns`].
-    pub long: &'a Turns,
+    pub long: &'a Semaphore,
 }
 
 impl<E: Env> Audit<'_, E> {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use engine::ids::TopicPartition;
 use engine::log::moving::Progress;
-use engine::wait::Turns;
+use engine::wait::Semaphore;
 
 /// The moves of one shard.
 #[derive(Default)]
@@ -16,7 +16,7 @@ pub struct Moves {
     /// A task carries them out.
     pub(super) is_at_work: Cell<bool>,
     /// Held while a move is noted on its disk, so that the last note is the true one.
-    pub(super) noting: Turns,
+    pub(super) noting: Semaphore,
 }
 
 /// A partition that goes to another directory.

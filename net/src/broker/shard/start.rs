@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use coordinator::image::delta::Delta;
 use engine::ids::TopicPartition;
-use engine::wait::Turns;
+use engine::wait::Semaphore;
 use replication::Partition;
 
 use crate::broker::admission::fetch_session::Sessions;
@@ -51,7 +51,7 @@ impl<E: NetEnv> Shard<E> {
                 isr: IsrChanges::default(),
                 sessions: sessions.into(),
                 kept_slots: Cell::new(0),
-                deciding: Turns::new(DECIDING_MAX),
+                deciding: Semaphore::new(DECIDING_MAX),
                 budget,
                 spare: Spare::default(),
                 on_image,

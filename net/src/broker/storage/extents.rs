@@ -15,7 +15,7 @@ use engine::env::{Env, File, Open, Unsynced};
 use engine::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use engine::log::recovery::Extent;
 use engine::log::{Log, Shared};
-use engine::wait::Turns;
+use engine::wait::Semaphore;
 
 use crate::broker::storage::inventory;
 
@@ -76,7 +76,7 @@ pub(crate) struct Extents {
     /// The topics whose files have slots that are not durable.
     unsynced: RefCell<BTreeSet<TopicId>>,
     /// Held during a write in the background, which must not overtake a later one.
-    pub background: Turns,
+    pub background: Semaphore,
 }
 
 impl Extents {

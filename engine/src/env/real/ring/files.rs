@@ -15,13 +15,13 @@ use nix::sys::eventfd::EventFd;
 use super::{Op, Ring};
 use crate::env::descriptor::Descriptor;
 use crate::env::read_buffer::ReadBuffer;
-use crate::wait::Turn;
+use crate::wait::SemaphorePermit;
 
 /// A file, and the permit of its device under which an operation runs. Both are held until the completion.
-type Target = (Arc<Descriptor>, Option<Turn>);
+type Target = (Arc<Descriptor>, Option<SemaphorePermit>);
 
 /// The memory of a direct read, its direct descriptor with the one that it was made from, and its permit.
-type DirectResources = (ReadBuffer, (File, Arc<Descriptor>), Option<Turn>);
+type DirectResources = (ReadBuffer, (File, Arc<Descriptor>), Option<SemaphorePermit>);
 
 impl Ring {
     /// Reads at most `len` bytes at `pos` into the start of the buffer. If it `may_sleep`, a worker submits it.
