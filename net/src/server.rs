@@ -41,7 +41,7 @@ use crate::api::context::{Client, Listener, Policy};
 use crate::api::fetch::KeptView;
 use crate::api::refusals::Refusals;
 use crate::broker::admission::Counted;
-use crate::broker::admission::queues::{Place, Work};
+use crate::broker::admission::queues::{Work, WorkPermit};
 use crate::broker::shard::Shard;
 use crate::env::{NetEnv, Stream};
 use crate::limits::pool::reserve_of;
@@ -417,7 +417,7 @@ impl<E: NetEnv> Connection<E> {
         &self,
         bytes: usize,
         request_bytes: usize,
-    ) -> Result<Option<(Place, Option<LongRequest>)>, End> {
+    ) -> Result<Option<(WorkPermit, Option<LongRequest>)>, End> {
         let budget = &self.shard.0.budget;
         let overdraft = async {
             // First: shorter requests of this shard must not wait for other shards.

@@ -22,7 +22,7 @@ use wire::{ErrorCode, Message, Outgoing, RequestHeader, encode_response};
 
 use super::context::{Client, Policy, RequestContext};
 use crate::broker::admission::fetch_session::{Key, Plan, SessionError, TopicKey, Want};
-use crate::broker::admission::queues::{Place, Work};
+use crate::broker::admission::queues::{Work, WorkPermit};
 use crate::broker::partitions::read;
 use crate::broker::partitions::read::{Found, Reader, SlotRead};
 use crate::broker::shard::Shard;
@@ -337,7 +337,11 @@ impl Fetch {
 
     /// The bytes to read: as many as the client wants, or fewer while memory is short. Only a few reads at a
     /// time get the minimum for which the budget has no room.
-    async fn room<E: NetEnv>(&self, shard: &Shard<E>, account: &Account) -> (usize, Option<Place>) {
+    async fn room<E: NetEnv>(
+        &self,
+        shard: &Shard<E>,
+        account: &Account,
+    ) -> (usize, Option<WorkPermit>) {
         let mut place = None;
         if account.left() < SMALL_BYTES {
             shard.hit(Limit::RequestMemory, self.terms.tenant);

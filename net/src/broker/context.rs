@@ -24,7 +24,7 @@ use engine::time::{Clock, Instant};
 use engine::wait::{Gate, Semaphore, Watch};
 use futures_lite::future;
 
-use crate::broker::admission::queues::{Place, Queues, Work};
+use crate::broker::admission::queues::{Queues, Work, WorkPermit};
 use crate::broker::admission::shard_usage::ShardUsage;
 use crate::broker::admission::usage::{Ledger, Meter};
 use crate::broker::options::Options;
@@ -319,7 +319,7 @@ impl<E: NetEnv> ShardContext<E> {
     }
 
     /// Waits until a long description may be built. Each takes much memory until it is encoded.
-    pub(crate) async fn describing(&self, tenant: Tenant) -> Place {
+    pub(crate) async fn describing(&self, tenant: Tenant) -> WorkPermit {
         self.queues.enter(tenant, Work::Describe).await
     }
 

@@ -77,7 +77,7 @@ pub(crate) mod work;
 use pending_moves::Moves;
 use recount::Recount;
 use stale::{Stale, is_spare};
-use table::{Place, Table};
+use table::{ReplicaState, Table};
 use unopened::Unopened;
 
 /// Partitions that are closed, or write their checkpoints, concurrently. They share flushes of their volume.
@@ -125,21 +125,21 @@ impl<'p, E: NetEnv> Opening<'p, E> {
     fn begin(places: &'p RefCell<Table<E>>, id: TopicPartition) -> Opening<'p, E> {
         let over = Watch::new(0);
         let shortage = match places.borrow().get(&id) {
-            Some(Place::Short(why)) => Some(why.clone()),
+            Some(ReplicaState::Short(why)) => Some(why.clone()),
             _ => None,
         };
-        places.borrow_mut().insert(id, Place::Opening(over.clone(), shortage));
+        places.borrow_mut().insert(id, ReplicaState::Opening(over.clone(), shortage));
         Opening { places, id, over }
     }
 
     /// Takes the partition offline until the next start.
     pub(crate) fn fail(self, why: &str) {
         tracing::error!(id = %self.id, why, "the partition is offline");
-        self.end(Place::Offline(why.into()));
+        self.end(ReplicaState::Offline(why.into()));
     }
 
     /// Completes the opening.
-    fn end(self, place: Place<E>) {
+    fn end(self, place: ReplicaState<E>) {
         // Not there any more: the topic was deleted meanwhile.
         let mut places = self.places.borrow_mut();
         if places.contains_key(&self.id) {
@@ -151,7 +151,7 @@ impl<'p, E: NetEnv> Opening<'p, E> {
 impl<E: NetEnv> Drop for Opening<'_, E> {
     fn drop(&mut self) {
         let mut places = self.places.borrow_mut();
-        if let Some(Place::Opening(..)) = places.get(&self.id) {
+        if let Some(ReplicaState::Opening(..)) = places.get(&self.id) {
             places.remove(&self.id);
         }
         drop(places);
@@ -177,7 +177,7 @@ async fn open_for_caller<E: NetEnv>(
             // Those ahead may scan for seconds, and another task may open this one meanwhile.
             let has_begun = async {
                 let places = &partitions.places;
-                while matches!(places.borrow().get(&id), None | Some(Place::Short(_))) {
+                while matches!(places.borrow().get(&id), None | Some(ReplicaState::Short(_))) {
                     partitions
                         .cx
                         .env()
@@ -286,8 +286,8 @@ impl<E: NetEnv> Partitions<E> {
             return Unavailable::Stopping;
         }
         match self.places.borrow().get(&id) {
-            Some(Place::Offline(why)) => Unavailable::Offline(why.clone()),
-            Some(Place::Short(why) | Place::Opening(_, Some(why))) => {
+            Some(ReplicaState::Offline(why)) => Unavailable::Offline(why.clone()),
+            Some(ReplicaState::Short(why) | ReplicaState::Opening(_, Some(why))) => {
                 Unavailable::Full(why.clone())
             }
             // Another task is opening the partition, or this broker does not host it.
@@ -302,7 +302,7 @@ impl<E: NetEnv> Partitions<E> {
     pub fn all(&self) -> Vec<(TopicPartition, Partition<E>)> {
         let places = self.places.borrow();
         let open = places.iter().filter_map(|(id, place)| match place {
-            Place::Open(partition) => Some((*id, partition.clone())),
+            ReplicaState::Open(partition) => Some((*id, partition.clone())),
             _ => None,
         });
         open.collect()
@@ -311,7 +311,7 @@ impl<E: NetEnv> Partitions<E> {
     /// Visits all open partitions. `look` must not re-enter this table.
     pub(crate) fn for_each(&self, mut look: impl FnMut(TopicPartition, &Partition<E>)) {
         for (id, place) in self.places.borrow().iter() {
-            if let Place::Open(partition) = place {
+            if let ReplicaState::Open(partition) = place {
                 look(*id, partition);
             }
         }
@@ -320,13 +320,15 @@ impl<E: NetEnv> Partitions<E> {
     /// Whether it is open, or will not be before the next start.
     pub(crate) fn is_settled(&self, id: TopicPartition) -> bool {
         let places = self.places.borrow();
-        places.get(&id).is_some_and(|place| matches!(place, Place::Open(_) | Place::Offline(_)))
+        places
+            .get(&id)
+            .is_some_and(|place| matches!(place, ReplicaState::Open(_) | ReplicaState::Offline(_)))
     }
 
     /// How many have been found offline.
     pub fn offline(&self) -> usize {
         let places = self.places.borrow();
-        places.values().filter(|place| matches!(place, Place::Offline(_))).count()
+        places.values().filter(|place| matches!(place, ReplicaState::Offline(_))).count()
     }
 
     /// The partition, opened if it was not. Only for its owner.
@@ -336,10 +338,10 @@ impl<E: NetEnv> Partitions<E> {
                 return Err(Unavailable::Stopping);
             }
             let opening = match self.places.borrow().get(&id) {
-                Some(Place::Open(partition)) => return Ok(partition.clone()),
-                Some(Place::Offline(why)) => return Err(Unavailable::Offline(why.clone())),
-                Some(Place::Opening(watch, _)) => Some(watch.clone()),
-                Some(Place::Short(_)) | None => None,
+                Some(ReplicaState::Open(partition)) => return Ok(partition.clone()),
+                Some(ReplicaState::Offline(why)) => return Err(Unavailable::Offline(why.clone())),
+                Some(ReplicaState::Opening(watch, _)) => Some(watch.clone()),
+                Some(ReplicaState::Short(_)) | None => None,
             };
             match opening {
                 Some(opening) => {
@@ -355,7 +357,7 @@ impl<E: NetEnv> Partitions<E> {
     /// Opens the partition, unless another task does. It must run to its end: the device would go on with its
     /// removals and renames, under the eyes of the next opening.
     pub(super) async fn open(self: &Rc<Self>, id: TopicPartition) -> Result<(), Unavailable> {
-        let was_short = matches!(self.places.borrow().get(&id), Some(Place::Short(_)));
+        let was_short = matches!(self.places.borrow().get(&id), Some(ReplicaState::Short(_)));
         if !was_short && self.places.borrow().contains_key(&id) || self.cx.phase.gate.is_closed() {
             return Ok(());
         }
@@ -370,7 +372,7 @@ impl<E: NetEnv> Partitions<E> {
         // This watch is never closed.
         let _ = self.cx.phase.prepared.reach(1).await;
         if self.cx.stores.is_missed(id, me) {
-            opening.end(Place::Offline("its log directory is offline".into()));
+            opening.end(ReplicaState::Offline("its log directory is offline".into()));
             self.on_missed(id, partition.replicas.len());
             return Ok(());
         }
@@ -394,7 +396,7 @@ impl<E: NetEnv> Partitions<E> {
                 self.open_later(id);
                 self.cx.stores.dirs.on_held_up();
                 let why: Arc<str> = error.to_string().into();
-                opening.end(Place::Short(why.clone()));
+                opening.end(ReplicaState::Short(why.clone()));
                 return Err(Unavailable::Full(why));
             }
             Ok(Opened { log, recovered, .. }) => {
@@ -426,7 +428,7 @@ impl<E: NetEnv> Partitions<E> {
             Ok(partition) => {
                 // Before any request may use the partition.
                 self.apply_role(id, &partition).await;
-                opening.end(Place::Open(partition.clone()));
+                opening.end(ReplicaState::Open(partition.clone()));
                 if partition.is_damaged() {
                     self.repair_soon(id);
                 }
@@ -450,7 +452,7 @@ impl<E: NetEnv> Partitions<E> {
                     let finding = format!("it is offline, because {why}");
                     self.cx.options().metrics.health.damaged().insert(id, finding);
                 }
-                opening.end(Place::Offline(why));
+                opening.end(ReplicaState::Offline(why));
             }
         }
         if let Some(defect) = defect {
@@ -535,7 +537,7 @@ impl<E: NetEnv> Partitions<E> {
     /// Closes a partition; its files stay.
     async fn set_offline(&self, id: TopicPartition, why: &str) {
         let Some(partition) = self.opened(id) else { return };
-        self.places.borrow_mut().insert(id, Place::Offline(why.into()));
+        self.places.borrow_mut().insert(id, ReplicaState::Offline(why.into()));
         partition.retire();
         if let Err(error) = partition.close().await {
             tracing::debug!(%id, %error, "a damaged partition was not closed cleanly");
@@ -570,7 +572,7 @@ impl<E: NetEnv> Partitions<E> {
         let (first, last) = range_of(topic);
         let places = self.places.borrow();
         let open = places.range(first..=last).filter_map(|(id, place)| match place {
-            Place::Open(partition) => Some((*id, partition.clone())),
+            ReplicaState::Open(partition) => Some((*id, partition.clone())),
             _ => None,
         });
         open.collect()
@@ -702,7 +704,7 @@ impl<E: NetEnv> Partitions<E> {
     ) -> Option<Opening<'_, E>> {
         loop {
             let opening = match self.places.borrow().get(&id) {
-                Some(Place::Opening(watch, _)) => watch.clone(),
+                Some(ReplicaState::Opening(watch, _)) => watch.clone(),
                 _ => break,
             };
             let _ = opening.reach(1).await;
@@ -712,7 +714,7 @@ impl<E: NetEnv> Partitions<E> {
         }
         let place = self.places.borrow_mut().remove(&id);
         let taken = Opening::begin(&self.places, id);
-        if let Some(Place::Open(partition)) = place {
+        if let Some(ReplicaState::Open(partition)) = place {
             partition.retire();
             if let Err(error) = partition.close().await {
                 tracing::debug!(%id, %error, "a deleted partition was not closed cleanly");
@@ -765,7 +767,7 @@ impl<E: NetEnv> Partitions<E> {
             "it is stored twice: move {dir} or {copy}, whichever is older, out of its log directory, and restart"
         );
         tracing::error!(%id, why, "the partition is offline");
-        self.places.borrow_mut().insert(id, Place::Offline(why.into()));
+        self.places.borrow_mut().insert(id, ReplicaState::Offline(why.into()));
     }
 
     /// Syncs and closes all partitions. Returns how many failed.
@@ -820,14 +822,14 @@ mod tests {
 
         let opening = Opening::begin(&places, id);
         let waiting = opening.over.clone();
-        opening.end(Place::Offline("broken".into()));
-        assert!(matches!(places.borrow().get(&id), Some(Place::Offline(_))));
+        opening.end(ReplicaState::Offline("broken".into()));
+        assert!(matches!(places.borrow().get(&id), Some(ReplicaState::Offline(_))));
         assert_eq!(waiting.value(), 1);
 
         places.take();
         let opening = Opening::begin(&places, id);
         places.take();
-        opening.end(Place::Offline("deleted meanwhile".into()));
+        opening.end(ReplicaState::Offline("deleted meanwhile".into()));
         assert!(places.borrow().is_empty());
     }
 }

@@ -43,7 +43,7 @@ use crate::api::fetch::{self, Fetch};
 use crate::api::produce::{self, Produce};
 use crate::api::quotas::Quotas;
 use crate::api::share_fetch;
-use crate::broker::admission::queues::{Place, Work, unless_left};
+use crate::broker::admission::queues::{Work, WorkPermit, unless_left};
 use crate::env::{NetEnv, Stream};
 use crate::metrics::Stage;
 use crate::replica;
@@ -83,7 +83,7 @@ enum Pending<E: NetEnv> {
 struct Memory {
     held: Held,
     /// Its place among the requests that exceed the budget.
-    _overdrawn: Option<Box<Place>>,
+    _overdrawn: Option<Box<WorkPermit>>,
 }
 
 /// A request between the reader and the writer.
@@ -481,7 +481,7 @@ impl<E: NetEnv> Connection<E> {
 
     /// Waits for a permit. A request that its client has given up must not run later: the client
     /// may have sent a newer change elsewhere.
-    async fn enter(&self, client: &Client, work: Work) -> Result<Place, End> {
+    async fn enter(&self, client: &Client, work: Work) -> Result<WorkPermit, End> {
         let entered = self.shard.queues.enter(client.tenant(), work);
         unless_left(&self.left, entered).await.ok_or(End::Closed)
     }
@@ -492,7 +492,7 @@ impl<E: NetEnv> Connection<E> {
         header: &RequestHeader<'_>,
         client: &Client,
         expires_at: Option<Instant>,
-    ) -> Result<Place, End> {
+    ) -> Result<WorkPermit, End> {
         let (shard, env, policy) = (&self.shard, self.shard.env(), Policy::of(&self.shard));
         let context = RequestContext::new(header, client, &policy, env.now());
         loop {

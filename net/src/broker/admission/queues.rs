@@ -92,7 +92,7 @@ type Semaphores = RefCell<BTreeMap<Work, FairSemaphore<Tenant>>>;
 pub struct Queues(Rc<Semaphores>);
 
 /// A permit for some work. The next request proceeds when it is dropped.
-pub struct Place {
+pub struct WorkPermit {
     of: Rc<Semaphores>,
     work: Work,
     permit: Option<Permit<Tenant>>,
@@ -100,15 +100,15 @@ pub struct Place {
 
 impl Queues {
     /// Waits for a permit.
-    pub async fn enter(&self, tenant: Tenant, work: Work) -> Place {
-        let mut place = Place { of: self.0.clone(), work, permit: None };
+    pub async fn enter(&self, tenant: Tenant, work: Work) -> WorkPermit {
+        let mut place = WorkPermit { of: self.0.clone(), work, permit: None };
         let semaphore = self.0.borrow_mut().entry(work).or_insert_with(|| work.semaphore()).clone();
         place.permit = Some(semaphore.acquire(tenant).await);
         place
     }
 }
 
-impl Drop for Place {
+impl Drop for WorkPermit {
     fn drop(&mut self) {
         self.permit = None;
         let mut all = self.of.borrow_mut();

@@ -15,7 +15,7 @@ use engine::ids::{LeaderEpoch, Offset, TopicPartition};
 
 use super::Partitions;
 use super::proof::{Progress, Unproven};
-use super::table::Place;
+use super::table::ReplicaState;
 use crate::broker::storage::files::{Kept, Proven, discard};
 use crate::broker::storage::holdings::Holdings;
 use crate::broker::storage::log_dirs::topic_dir;
@@ -63,8 +63,10 @@ impl<E: NetEnv> Partitions<E> {
 
     /// Whether the partition's own directory is assigned to this broker, is open, or is being removed.
     pub(crate) fn is_in_use(&self, id: TopicPartition) -> bool {
-        let is_held =
-            matches!(self.places.borrow().get(&id), Some(Place::Open(_) | Place::Opening(..)));
+        let is_held = matches!(
+            self.places.borrow().get(&id),
+            Some(ReplicaState::Open(_) | ReplicaState::Opening(..))
+        );
         is_held || self.stale.has(id) || self.is_assigned(id)
     }
 

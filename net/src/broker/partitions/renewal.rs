@@ -13,7 +13,7 @@ use engine::ids::{BrokerEpoch, Offset, TopicPartition};
 
 use super::lost::{self, Defect};
 use super::proof::Progress;
-use super::table::Place;
+use super::table::ReplicaState;
 use super::{Partitions, is_short};
 use crate::broker::storage::files::{Proven, set_aside};
 use crate::env::NetEnv;
@@ -159,7 +159,7 @@ impl<E: NetEnv> Partitions<E> {
             && let Err(error) =
                 self.vacate(id, async |env, dir| set_aside(env, dir, proven).await).await
         {
-            taken.end(Place::Offline("its damaged copy cannot be removed".into()));
+            taken.end(ReplicaState::Offline("its damaged copy cannot be removed".into()));
             // After a failed sync, the next try would take the rename for durable.
             if !is_short(&error) || self.stops_within(RENEW_PAUSE).await {
                 return;

@@ -34,7 +34,7 @@ impl Hasher for IdHasher {
 }
 
 /// The state of a partition on its shard.
-pub(super) enum Place<E: Env> {
+pub(super) enum ReplicaState<E: Env> {
     /// Being opened; the watch is raised to 1 when that is over. A retry has the reason of the last shortage.
     Opening(Watch, Option<Arc<str>>),
     Open(Partition<E>),
@@ -44,8 +44,8 @@ pub(super) enum Place<E: Env> {
 }
 
 pub(super) struct Table<E: Env> {
-    places: BTreeMap<TopicPartition, Place<E>>,
-    /// Those that are [`Place::Open`].
+    places: BTreeMap<TopicPartition, ReplicaState<E>>,
+    /// Those that are [`ReplicaState::Open`].
     open: IdMap<Partition<E>>,
 }
 
@@ -61,22 +61,22 @@ impl<E: Env> Table<E> {
         self.open.get(&id)
     }
 
-    pub fn insert(&mut self, id: TopicPartition, place: Place<E>) {
+    pub fn insert(&mut self, id: TopicPartition, place: ReplicaState<E>) {
         match &place {
-            Place::Open(partition) => self.open.insert(id, partition.clone()),
+            ReplicaState::Open(partition) => self.open.insert(id, partition.clone()),
             _ => self.open.remove(&id),
         };
         self.places.insert(id, place);
     }
 
-    pub fn remove(&mut self, id: &TopicPartition) -> Option<Place<E>> {
+    pub fn remove(&mut self, id: &TopicPartition) -> Option<ReplicaState<E>> {
         self.open.remove(id);
         self.places.remove(id)
     }
 }
 
 impl<E: Env> Deref for Table<E> {
-    type Target = BTreeMap<TopicPartition, Place<E>>;
+    type Target = BTreeMap<TopicPartition, ReplicaState<E>>;
 
     fn deref(&self) -> &Self::Target {
         &self.places

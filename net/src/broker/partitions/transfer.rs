@@ -11,7 +11,7 @@ use replication::partition::DetachedPartition;
 use tiering::archive::DetachedJob;
 
 use super::Partitions;
-use super::table::Place;
+use super::table::ReplicaState;
 use crate::broker::storage::log_dirs::Stored;
 use crate::env::NetEnv;
 
@@ -35,7 +35,9 @@ impl<E: NetEnv> Partitions<E> {
     /// only this shard.
     pub(crate) fn may_leave(&self, id: TopicPartition) -> bool {
         let is_sound = match self.places.borrow().get(&id) {
-            Some(Place::Open(partition)) => partition.log().is_open() && !partition.is_damaged(),
+            Some(ReplicaState::Open(partition)) => {
+                partition.log().is_open() && !partition.is_damaged()
+            }
             Some(_) => false,
             None => self.unopened.borrow().all.contains(&id),
         };
@@ -77,7 +79,7 @@ impl<E: NetEnv> Partitions<E> {
         }
         let place = self.places.borrow_mut().remove(&id);
         let mut open = None;
-        if let Some(Place::Open(partition)) = place {
+        if let Some(ReplicaState::Open(partition)) = place {
             let job = self.archive.detach(id);
             if !partition.is_detachable() {
                 self.install(id, &partition, job);
@@ -106,7 +108,7 @@ impl<E: NetEnv> Partitions<E> {
     }
 
     fn install(&self, id: TopicPartition, partition: &Partition<E>, job: Option<DetachedJob>) {
-        self.places.borrow_mut().insert(id, Place::Open(partition.clone()));
+        self.places.borrow_mut().insert(id, ReplicaState::Open(partition.clone()));
         self.adopt(id, partition);
         job.into_iter().for_each(|job| self.archive.attach(id, job));
     }
