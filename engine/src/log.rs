@@ -91,7 +91,7 @@ mod writer;
 pub use crate::disk::{Disk, Volume};
 pub use crate::mutants::log::Mutant;
 pub use crate::readers::ReaderId;
-pub use aside::Aside;
+pub use aside::BlockingQueue;
 pub use compact::{Cleaner, CompactError, Compacted};
 pub use cut_copy::CutName;
 pub use observer::Observer;
@@ -175,7 +175,7 @@ pub struct Shared<E: Env> {
     pub disk: Disk,
     /// Present once the store has started.
     write_path: Rc<OnceCell<WritePath<E>>>,
-    /// Work on other threads, by [`Aside`].
+    /// Work on other threads, by [`BlockingQueue`].
     aside: [FairSemaphore<u64>; 5],
     files: Rc<OpenFiles<E>>,
     scans: Rc<index_file::Scans>,

@@ -41,7 +41,7 @@ pub mod uring;
 
 use device::{Device, Mount};
 pub use file::{DEVICES, Devices, RealFile};
-use line::Line;
+use line::RunQueue;
 pub use ring::{Posted, Ring};
 use threads::Startup;
 pub use threads::{ShardOptions, Shards, StartError, run, start_shards};
@@ -78,7 +78,7 @@ pub struct RealEnv(Rc<Shard>);
 struct Shard {
     startup: Startup,
     tasks: Tasks,
-    line: Line,
+    line: RunQueue,
     clock: Cell<Clock>,
     steady: Cell<Option<Steady>>,
     /// The loop's count of its turns when [`Env::maybe_yield`] last saw it change, and when that was.
@@ -100,7 +100,7 @@ impl RealEnv {
     fn new(startup: Startup, tasks: Tasks) -> RealEnv {
         RealEnv(Rc::new(Shard {
             tasks,
-            line: Line::default(),
+            line: RunQueue::default(),
             clock: Cell::default(),
             steady: Cell::default(),
             turn: Cell::new((0, Instant::ZERO)),

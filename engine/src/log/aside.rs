@@ -1,6 +1,6 @@
 //! Work on batches that would stall the shard runs on other threads, one job of each kind at a time.
 //!
-//! [Task groups](Env::task_group) are served round robin. A job cannot be interrupted, so [`Aside::Long`] has a
+//! [Task groups](Env::task_group) are served round robin. A job cannot be interrupted, so [`BlockingQueue::Long`] has a
 //! second thread for a second group.
 
 use super::Shared;
@@ -10,7 +10,7 @@ use crate::wait::FairSemaphore;
 
 /// Work that runs off the shard's thread, by how long it may take. Each kind has its own queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Aside {
+pub enum BlockingQueue {
     /// Scanning a batch: some 100 ms.
     Look,
     /// Compressing a few megabytes: some 100 ms.
@@ -23,24 +23,26 @@ pub enum Aside {
     CompactCostly,
 }
 
-impl Aside {
-    /// Most bytes of records that an [`Aside::Look`] scans; then the scan begins anew as [`Aside::Long`]. Each two
+impl BlockingQueue {
+    /// Most bytes of records that an [`BlockingQueue::Look`] scans; then the scan begins anew as [`BlockingQueue::Long`]. Each two
     /// bytes may be a header, and 2 KB of zstd hold 33 million of those.
     pub const LOOK_BYTES_MAX: u64 = 8 << 20;
 
     /// The kind with which a scan of this batch begins.
-    pub fn to_scan(header: &Header) -> Aside {
+    pub fn to_scan(header: &Header) -> BlockingQueue {
         /// Tiny blocks with tables of their own take up to 0.3 s for each MiB.
         const BYTES_MAX: u64 = 2 << 20;
         let has_tables = matches!(header.attributes().codec(), Some(Codec::Gzip | Codec::Zstd));
-        let bytes_max = if has_tables { BYTES_MAX } else { Aside::LOOK_BYTES_MAX };
-        if header.size() as u64 > bytes_max { Aside::Long } else { Aside::Look }
+        let bytes_max = if has_tables { BYTES_MAX } else { BlockingQueue::LOOK_BYTES_MAX };
+        if header.size() as u64 > bytes_max { BlockingQueue::Long } else { BlockingQueue::Look }
     }
 }
 
 /// The threads of each kind.
 pub(super) fn threads() -> [FairSemaphore<u64>; 5] {
-    std::array::from_fn(|kind| FairSemaphore::new(1, usize::from(kind == Aside::Long as usize)))
+    std::array::from_fn(|kind| {
+        FairSemaphore::new(1, usize::from(kind == BlockingQueue::Long as usize))
+    })
 }
 
 impl<E: Env> Shared<E> {
@@ -52,7 +54,7 @@ impl<E: Env> Shared<E> {
     pub async fn aside<T: Send + 'static>(
         &self,
         env: &E,
-        kind: Aside,
+        kind: BlockingQueue,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
         self.aside_prepared(env, kind, || work).await
@@ -62,7 +64,7 @@ impl<E: Env> Shared<E> {
     pub(super) async fn aside_prepared<T: Send + 'static, W: FnOnce() -> T + Send + 'static>(
         &self,
         env: &E,
-        kind: Aside,
+        kind: BlockingQueue,
         prepare: impl FnOnce() -> W,
     ) -> T {
         let permit = self.aside[kind as usize].acquire(env.task_group()).await;
@@ -91,12 +93,12 @@ mod tests {
                 env.spawn(Queue::Request, async move {
                     its.set_task_group(1);
                     let job = move || released.recv_timeout(Duration::from_secs(10)).is_err();
-                    ended.set(shared.aside(&its, Aside::Long, job).await);
+                    ended.set(shared.aside(&its, BlockingQueue::Long, job).await);
                 });
                 release
             });
             env.sleep_until(env.now().after(Duration::from_millis(10))).await;
-            shared.aside(&env, Aside::Long, || ()).await;
+            shared.aside(&env, BlockingQueue::Long, || ()).await;
             ended.get()
         };
         assert!(!run(Runtime::Epoll, body).expect("it runs"));

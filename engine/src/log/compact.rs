@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::{Aside, Inner, Log, Mutant, ReadError, Status};
+use super::{BlockingQueue, Inner, Log, Mutant, ReadError, Status};
 use crate::batch::{Batch, Codec, Header, IN_TURN_BYTES_MAX, RecordFault, Scratch};
 use crate::compaction::aborts::Aborts;
 use crate::compaction::filter::{Fate, Filter, LastWritten, Place, learn};
@@ -548,7 +548,8 @@ impl<E: Env> Round<'_, E> {
 
     /// Runs work on another thread. An ordinary round must not wait there for each batch of a costly one.
     async fn aside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let kind = if self.gives_up { Aside::Compact } else { Aside::CompactCostly };
+        let kind =
+            if self.gives_up { BlockingQueue::Compact } else { BlockingQueue::CompactCostly };
         self.log.shared.aside(&self.log.env, kind, work).await
     }
 

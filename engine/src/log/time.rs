@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::cursor::Found;
 use super::holes::Holes;
-use super::{Aside, Inner, Log, ReadError};
+use super::{BlockingQueue, Inner, Log, ReadError};
 use crate::batch::{Batch, IN_TURN_BYTES_MAX, RecordFault, STORED_BYTES_MAX};
 use crate::env::Env;
 use crate::ids::{LeaderEpoch, Offset};
@@ -242,13 +242,16 @@ impl<E: Env> Inner<E> {
             move || look(&Batch::first(&bytes).expect("it was one"), inflated_max)
         };
         let (shared, env) = (&self.shared, &self.env);
-        if Aside::to_scan(&batch) == Aside::Look {
-            match shared.aside_prepared(env, Aside::Look, || copy(Aside::LOOK_BYTES_MAX)).await {
+        if BlockingQueue::to_scan(&batch) == BlockingQueue::Look {
+            match shared
+                .aside_prepared(env, BlockingQueue::Look, || copy(BlockingQueue::LOOK_BYTES_MAX))
+                .await
+            {
                 Err(RecordFault::Bomb) => {}
                 looked => return looked,
             }
         }
-        shared.aside_prepared(env, Aside::Long, || copy(STORED_BYTES_MAX)).await
+        shared.aside_prepared(env, BlockingQueue::Long, || copy(STORED_BYTES_MAX)).await
     }
 }
 

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use coordinator::cluster::Cluster;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{AccessEdit, Edited, Refusal, Reply, Request, admit_access};
-use engine::log::Aside;
+use engine::log::BlockingQueue;
 use wire::{Encoded, ErrorCode, Message, encode_response};
 
 use super::context::RequestContext;
@@ -68,7 +68,7 @@ pub(super) async fn list<E: NetEnv>(
     }
     let image = shard.image();
     let build = move || build(image.cluster(), encoder);
-    shard.stores.shared(0).aside(shard.env(), Aside::Long, build).await
+    shard.stores.shared(0).aside(shard.env(), BlockingQueue::Long, build).await
 }
 
 /// [`RequestContext::encode`] for any thread.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use coordinator::cluster::access::{Hidden, Mechanism, Token};
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{AccessEdit, Edited, ITERATIONS_MIN};
-use engine::log::Aside;
+use engine::log::BlockingQueue;
 use security::zeroize::Zeroizing;
 use security::{Principal, Secret, scram, token};
 use wire::delegation_tokens::{
@@ -92,7 +92,7 @@ async fn issue<E: NetEnv>(
     };
     let both = || [Mechanism::Sha256, Mechanism::Sha512].map(derive);
     // One job at a time, so that a flood of requests leaves threads for the disk.
-    let credentials = shard.stores.shared(0).aside(shard.env(), Aside::Look, both).await;
+    let credentials = shard.stores.shared(0).aside(shard.env(), BlockingQueue::Look, both).await;
     let (settings, now) = (context.policy.settings, shard.env().wall().0);
     let lifetime = at_most(request.max_lifetime_ms, settings.token_lifetime_max);
     let token = Arc::new(Token {

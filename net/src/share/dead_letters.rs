@@ -18,7 +18,7 @@ use engine::batch::{self, BatchBuilder, NewRecord};
 use engine::env::Queue;
 use engine::histogram::raise;
 use engine::ids::{PartitionIndex, TopicPartition};
-use engine::log::Aside;
+use engine::log::BlockingQueue;
 use engine::time::Timestamp;
 use replication::{Acks, Isolation};
 use wire::ErrorCode;
@@ -116,7 +116,8 @@ async fn write<E: NetEnv>(
         false => Vec::new(),
     };
     let build = move || letters.build(&originals);
-    let (batch, count, end) = shard.stores.shared(0).aside(shard.env(), Aside::Long, build).await?;
+    let (batch, count, end) =
+        shard.stores.shared(0).aside(shard.env(), BlockingQueue::Long, build).await?;
     let code = if leader == shard.options().me {
         append(shard, to, batch).await
     } else {

@@ -69,7 +69,7 @@ type Place = (u64, bool);
 
 /// The tasks that wait to be polled.
 #[derive(Default)]
-pub(super) struct Line {
+pub(super) struct RunQueue {
     /// In each place, first come first served. No entry is empty.
     waiting: RefCell<BTreeMap<Place, VecDeque<Waker>>>,
     /// The place that was served last.
@@ -152,7 +152,7 @@ pub(super) async fn give_way(env: &RealEnv) {
     .await;
 }
 
-impl Line {
+impl RunQueue {
     fn enter(&self, env: &RealEnv, place: Place, task: Waker) {
         self.waiting.borrow_mut().entry(place).or_default().push_back(task);
         if !self.is_moving.replace(true) {

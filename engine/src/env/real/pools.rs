@@ -11,7 +11,7 @@ use super::quota::{AT_ONCE_MAX, Users};
 use crate::env::pool::Pool;
 
 /// Threads per shard for [`crate::env::Env::spawn_blocking`]: one for handshakes, six for long work
-/// ([`crate::log::Aside`]), and four for name lookups and other short calls.
+/// ([`crate::log::BlockingQueue`]), and four for name lookups and other short calls.
 const COMPUTE_THREADS: usize = 11;
 /// Most such threads of a process.
 const COMPUTE_THREADS_MAX: usize = 256;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use engine::ids::BrokerId;
-use engine::log::Aside;
+use engine::log::BlockingQueue;
 use engine::wait::{FairSemaphore, Permit, Watch};
 use futures_lite::future::or;
 
@@ -36,7 +36,7 @@ pub enum Work {
     /// A long response that is built from the metadata image.
     Describe,
     /// Holding a recompressed batch until it is appended.
-    Copy(Aside),
+    Copy(BlockingQueue),
     /// Waiting for another log to give up its open file.
     Claim,
     /// Waiting for room in the journal of this log directory.

@@ -17,7 +17,7 @@ use engine::batch::{
     TimestampRule, check_within,
 };
 use engine::ids::TopicPartition;
-use engine::log::{AppendError, Aside};
+use engine::log::{AppendError, BlockingQueue};
 use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::time::{Clock, Instant, Timestamp};
 use futures_lite::future;
@@ -456,14 +456,17 @@ async fn append_after<E: NetEnv>(
     }
     let Target { partition, rules, how } = target()?;
     let sent = || Sent(call.frame.clone(), part.range.clone());
-    let mut scan = Header::peek(&sent()).map_or(Aside::Look, Aside::to_scan);
+    let mut scan = Header::peek(&sent()).map_or(BlockingQueue::Look, BlockingQueue::to_scan);
     let (kept, inflated) = loop {
-        let most =
-            if scan == Aside::Look { Aside::LOOK_BYTES_MAX.min(*inflatable) } else { *inflatable };
+        let most = if scan == BlockingQueue::Look {
+            BlockingQueue::LOOK_BYTES_MAX.min(*inflatable)
+        } else {
+            *inflatable
+        };
         let (sent, mut left) = (sent(), most);
         let look = move || (OwnedBatch::check(sent, &rules, &mut left), most - left);
         match aside(partitions, scan, look).await {
-            (Err(BatchError::Bomb { .. }), _) if most < *inflatable => scan = Aside::Long,
+            (Err(BatchError::Bomb { .. }), _) if most < *inflatable => scan = BlockingQueue::Long,
             looked => break looked,
         }
     };
@@ -474,7 +477,7 @@ async fn append_after<E: NetEnv>(
     if let Some(how) = how {
         let bytes = inflated.max(part.range.len() as u64);
         let is_long = bytes > RECOMPRESSED_SOON_BYTES_MAX;
-        let kind = if is_long { Aside::Long } else { Aside::Pack };
+        let kind = if is_long { BlockingQueue::Long } else { BlockingQueue::Pack };
         // The copy may be much longer than the request, and no budget counts it. So few copies wait.
         wait_for_followers(partitions.cx.env(), &partition, until).await;
         _copy = Some(partitions.cx.queues.enter(call.tenant, Work::Copy(kind)).await);
@@ -573,7 +576,7 @@ async fn wait_for_followers<E: NetEnv>(env: &E, partition: &Partition<E>, until:
 /// Runs work on another thread, in the turn of the calling task's tenant.
 async fn aside<E: NetEnv, T: Send + 'static>(
     partitions: &Partitions<E>,
-    kind: Aside,
+    kind: BlockingQueue,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
     let timed = || {

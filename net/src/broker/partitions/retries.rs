@@ -7,7 +7,7 @@
 
 use engine::batch::{Batch, Checked, Codec, STORED_BYTES_MAX, TimestampType};
 use engine::env::Env;
-use engine::log::{Aside, Limit, Log};
+use engine::log::{BlockingQueue, Limit, Log};
 use engine::mutants::is_active;
 use engine::producers::{SequenceCheck, Written};
 
@@ -31,7 +31,7 @@ pub(super) struct Pair {
     stored: Vec<u8>,
     sent: Vec<u8>,
     /// The kind of work that their comparison is.
-    pub kind: Aside,
+    pub kind: BlockingQueue,
 }
 
 /// Compares a batch with the one that `log` has just taken it for a duplicate of.
@@ -56,7 +56,8 @@ pub(super) async fn compare<E: Env>(log: &Log<E>, sent: &Checked<'_>) -> Compari
     if codecs[0] == codecs[1] && stored.payload() == sent.payload() {
         return Comparison::Decided(true);
     }
-    let kind = if codecs == [Some(Codec::None); 2] { Aside::Look } else { Aside::Long };
+    let kind =
+        if codecs == [Some(Codec::None); 2] { BlockingQueue::Look } else { BlockingQueue::Long };
     Comparison::Open(Pair { stored: bytes, sent: sent.bytes().to_vec(), kind })
 }
 

@@ -10,7 +10,7 @@ use coordinator::cluster::{Overrides, broker_settings};
 use coordinator::controller::{Change, ConfigChange, Edit, Reply, Request, TierChange};
 use coordinator::image::Image;
 use engine::env::Queue;
-use engine::log::Aside;
+use engine::log::BlockingQueue;
 use engine::time::{Instant, Timestamp};
 use futures_lite::future;
 use tiering::Wait;
@@ -82,7 +82,7 @@ impl<E: NetEnv> Host for ShardHost<E> {
     }
 
     fn aside(&self, work: Box<dyn FnOnce() + Send>) -> Wait<'_, ()> {
-        Box::pin(self.cx.stores.shared(0).aside(self.cx.env(), Aside::Look, work))
+        Box::pin(self.cx.stores.shared(0).aside(self.cx.env(), BlockingQueue::Look, work))
     }
 
     fn image(&self) -> Arc<Image> {
