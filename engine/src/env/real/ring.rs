@@ -27,7 +27,7 @@ mod files;
 mod posts;
 mod sockets;
 
-use entrance::Entrance;
+use entrance::RegisteredRingFd;
 pub use posts::Posted;
 use posts::{POSTED_SLEEP_MAX, Unawaited};
 
@@ -49,7 +49,7 @@ const UNOBSERVED: u64 = u64::MAX;
 
 /// The ring of one shard.
 pub struct Ring {
-    entrance: Entrance,
+    entrance: RegisteredRingFd,
     uring: RefCell<IoUring>,
     /// Indexed by `user_data`.
     slots: RefCell<Vec<Slot>>,
@@ -114,7 +114,7 @@ impl Ring {
             is_quiet: Cell::new(true),
             event: OnceCell::new(),
             posts: Cell::new(0),
-            entrance: Entrance::new(uring.as_raw_fd()),
+            entrance: RegisteredRingFd::new(uring.as_raw_fd()),
             uring: uring.into(),
             slots: RefCell::default(),
             free: RefCell::default(),

@@ -16,7 +16,7 @@ const BY_INDEX: u32 = 1 << 4;
 
 /// Names a ring to the kernel. An index in the thread's table of rings saves the lookup of its descriptor.
 /// It must stay on its thread, and be dropped before that descriptor.
-pub(super) struct Entrance {
+pub(super) struct RegisteredRingFd {
     ring: RawFd,
     index: Option<u32>,
 }
@@ -36,10 +36,10 @@ fn update(ring: RawFd, operation: u32, mut update: Update) -> Option<u32> {
     (count == 1).then_some(update.index)
 }
 
-impl Entrance {
-    pub fn new(ring: RawFd) -> Entrance {
+impl RegisteredRingFd {
+    pub fn new(ring: RawFd) -> RegisteredRingFd {
         let anywhere = Update { index: u32::MAX, reserved: 0, descriptor: ring as u64 };
-        Entrance { ring, index: update(ring, REGISTER, anywhere) }
+        RegisteredRingFd { ring, index: update(ring, REGISTER, anywhere) }
     }
 
     /// Submits the `queued` entries, and waits for so many `completions`. Also takes the deferred ones.
@@ -65,7 +65,7 @@ impl Entrance {
     }
 }
 
-impl Drop for Entrance {
+impl Drop for RegisteredRingFd {
     fn drop(&mut self) {
         // The table would keep the ring and its operations until the thread ends.
         if let Some(index) = self.index {
