@@ -9,7 +9,7 @@ use std::time::Duration;
 use engine::batch::{
     self, Batch, BatchBuilder, BatchError, NewRecord, Producer, RecordFault, batches, check_trusted,
 };
-use engine::env::{Env, Trouble};
+use engine::env::{Env, ErrorClass};
 use engine::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use engine::log::{AppendError, ReadError};
 use engine::producers::ProducerError;
@@ -354,7 +354,7 @@ impl<E: Env> Journal<E> {
             {
                 // Descriptors may have run out. No client could use the machine until the next election.
                 Err(ReadError::Device(error)) if self.is_open() && failures < READ_FAILURES_MAX => {
-                    failures += u32::from(Trouble::of(&error) == Trouble::Device);
+                    failures += u32::from(ErrorClass::of(&error) == ErrorClass::Device);
                     tracing::warn!(%error, %at, "a coordinator cannot read its log, and tries again");
                     load = None;
                     env.sleep_until(env.now().after(READ_AGAIN)).await;

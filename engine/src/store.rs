@@ -14,7 +14,7 @@ use crate::backlog::Backlog;
 use crate::cache::Cache;
 use crate::config::LogConfig;
 use crate::env::real::RealEnv;
-use crate::env::{Env, Queue, Trouble};
+use crate::env::{Env, ErrorClass, Queue};
 use crate::ids::{PartitionIndex, TopicId, TopicPartition};
 use crate::iosched::IoScheduler;
 use crate::journal::{self, Journal, Outcome, Replayed};
@@ -122,7 +122,7 @@ async fn start_with_room<E: Env>(env: E, journal: Journal<E>, disk: Disk) {
         env.sleep_until(env.now().after(START_PAUSE)).await;
         match journal.start().await {
             Ok(()) => return disk.look_again(),
-            Err(error) if Trouble::of(&error) != Trouble::Device => {}
+            Err(error) if ErrorClass::of(&error) != ErrorClass::Device => {}
             Err(error) => disk.fail(&format!("starting a journal: {error}")),
         }
     }
@@ -257,7 +257,7 @@ impl<E: Env> Store<E> {
         let journal = Journal::new(env, (dir, options.shard.0), &device, (limits, sizes));
         options.share.inspect(|share| self.fit_journal(&journal, share));
         match journal.start().await {
-            Err(error) if Trouble::of(&error) == Trouble::Full => {
+            Err(error) if ErrorClass::of(&error) == ErrorClass::Full => {
                 tracing::warn!(dir = %dir.display(),
                     "there is no room for a journal, and records are refused until there is");
                 env.spawn(

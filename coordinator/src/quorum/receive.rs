@@ -5,7 +5,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use engine::env::{Env, Trouble};
+use engine::env::{Env, ErrorClass};
 use engine::ids::BrokerId;
 use engine::wait::Watch;
 use openraft::errors::RaftError;
@@ -165,7 +165,8 @@ impl<E: Env, S: Memory> Receiving<E, S> {
 
     /// Takes note of an attempt to make room. Openraft would take a full device for a broken one.
     fn has_room(&self, made: io::Result<()>) -> Result<(), RefusalV1> {
-        self.is_full.set(made.as_ref().is_err_and(|error| Trouble::of(error) == Trouble::Full));
+        self.is_full
+            .set(made.as_ref().is_err_and(|error| ErrorClass::of(error) == ErrorClass::Full));
         made.map_err(|error| match self.is_full.get() {
             true => RefusalV1::NoSpace,
             false => RefusalV1::Ended(error.to_string()),

@@ -11,7 +11,7 @@ const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(100);
 
 /// The class of an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Trouble {
+pub enum ErrorClass {
     /// The device has no room (ENOSPC, EDQUOT). Its data is intact. The exception is a sync that
     /// fails this way: then the device has lost data.
     Full,
@@ -22,16 +22,16 @@ pub enum Trouble {
     Device,
 }
 
-impl Trouble {
+impl ErrorClass {
     /// The class of `error`.
-    pub fn of(error: &io::Error) -> Trouble {
+    pub fn of(error: &io::Error) -> ErrorClass {
         use nix::libc::{EAGAIN, ECANCELED, EMFILE, ENFILE, ENOMEM};
         let is_shortage =
             matches!(error.raw_os_error(), Some(EMFILE | ENFILE | ENOMEM | EAGAIN | ECANCELED));
         match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Trouble::Full,
-            _ if is_shortage => Trouble::Descriptors,
-            _ => Trouble::Device,
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorClass::Full,
+            _ if is_shortage => ErrorClass::Descriptors,
+            _ => ErrorClass::Device,
         }
     }
 }
@@ -48,7 +48,7 @@ pub fn is_unreadable(error: &io::Error) -> bool {
 pub async fn patiently<E: Env, T>(env: &E, what: impl AsyncFn() -> io::Result<T>) -> io::Result<T> {
     loop {
         match what().await {
-            Err(error) if Trouble::of(&error) == Trouble::Descriptors => {
+            Err(error) if ErrorClass::of(&error) == ErrorClass::Descriptors => {
                 tracing::warn!(%error, "out of file descriptors, threads or memory; waiting");
                 env.sleep_until(env.now().after(DESCRIPTOR_PAUSE)).await;
             }

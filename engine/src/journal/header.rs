@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::DIR;
 use super::frame::{Header, Kind};
-use crate::env::{Env, File, Open, Trouble};
+use crate::env::{Env, ErrorClass, File, Open};
 use crate::mutants::{Mutant, is_active};
 use crate::wait::Semaphore;
 
@@ -115,7 +115,7 @@ pub(super) async fn insist<E: Env, T>(
 ) -> io::Result<T> {
     loop {
         match step().await {
-            Err(error) if Trouble::of(&error) != Trouble::Device => {}
+            Err(error) if ErrorClass::of(&error) != ErrorClass::Device => {}
             done => return done,
         }
         env.sleep_until(env.now().after(RETRY_PAUSE)).await;

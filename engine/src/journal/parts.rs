@@ -23,7 +23,7 @@ use super::header::{RETRY_PAUSE, insist};
 use super::wal::Wal;
 use crate::disk::ROOMY_BYTES;
 use crate::env::memory::{HUGE_PAGE_BYTES, Pages};
-use crate::env::{Env, File, Open, Slice, Trouble};
+use crate::env::{Env, ErrorClass, File, Open, Slice};
 use crate::iosched::{Completion, Io};
 use crate::progress::Mark;
 use crate::time::Instant;
@@ -179,7 +179,7 @@ pub(super) async fn create_first<E: Env>(wal: &Wal<E>) -> io::Result<()> {
         return Ok(());
     }
     match create(wal).await {
-        Err(error) if Trouble::of(&error) == Trouble::Full => Ok(()),
+        Err(error) if ErrorClass::of(&error) == ErrorClass::Full => Ok(()),
         created => created,
     }
 }
@@ -278,7 +278,9 @@ pub(super) async fn run<E: Env>(wal: &Wal<E>) -> io::Result<()> {
                 };
                 wal.parts.borrow_mut().is_cramped = created.is_err();
                 match created {
-                    Err(error) if Trouble::of(&error) == Trouble::Device => return Err(error),
+                    Err(error) if ErrorClass::of(&error) == ErrorClass::Device => {
+                        return Err(error);
+                    }
                     Err(_) => create_at = wal.env.now().after(10 * RETRY_PAUSE),
                     Ok(()) => {}
                 }
@@ -295,7 +297,9 @@ pub(super) async fn run<E: Env>(wal: &Wal<E>) -> io::Result<()> {
             Job::Initialize(mut part, end) => {
                 let is_wanted = || wal.parts.borrow().is_starved || wal.is_closing.get();
                 part.initialized = match zero(wal, &part, part.initialized..end, is_wanted).await {
-                    Err(error) if Trouble::of(&error) == Trouble::Device => return Err(error),
+                    Err(error) if ErrorClass::of(&error) == ErrorClass::Device => {
+                        return Err(error);
+                    }
                     // It only costs speed.
                     zeroed => zeroed.unwrap_or(end),
                 };

@@ -9,7 +9,7 @@ use super::permits::Work;
 use super::{Inner, Mutant, ReadError, State};
 use crate::checkpoint::Checkpoint;
 use crate::disk::BLOCK_BYTES;
-use crate::env::{Env, Queue, Trouble};
+use crate::env::{Env, ErrorClass, Queue};
 use crate::ids::Offset;
 use crate::mutants::is_active;
 use crate::producers::Producers;
@@ -215,7 +215,7 @@ impl<E: Env> Inner<E> {
     /// A slot that could not be written is a failed device, unless there was no room for it, or no
     /// descriptor.
     pub(super) fn on_checkpoint_error(&self, error: &io::Error) {
-        if Trouble::of(error) == Trouble::Device {
+        if ErrorClass::of(error) == ErrorClass::Device {
             self.fail("writing a checkpoint in", error);
         }
     }

@@ -20,7 +20,7 @@ use crate::compaction::filter::{Fate, Filter, LastWritten, Place, learn};
 use crate::compaction::map::{KeyMap, MapFull};
 use crate::compaction::plan::{Expiring, Extent, Survey, groups, survey};
 use crate::config::LogConfig;
-use crate::env::{Env, File, Trouble};
+use crate::env::{Env, ErrorClass, File};
 use crate::ids::{Offset, ProducerId};
 use crate::log::walk::Access;
 use crate::mutants::is_active;
@@ -299,10 +299,10 @@ impl<E: Env> Inner<E> {
 
     /// Classifies a device error for the round and for the log.
     fn why(&self, error: io::Error) -> CompactError {
-        match Trouble::of(&error) {
-            Trouble::Full => return CompactError::NoSpace,
-            Trouble::Descriptors => {}
-            Trouble::Device => self.fail("compacting", &error),
+        match ErrorClass::of(&error) {
+            ErrorClass::Full => return CompactError::NoSpace,
+            ErrorClass::Descriptors => {}
+            ErrorClass::Device => self.fail("compacting", &error),
         }
         CompactError::Device(error)
     }
@@ -310,7 +310,7 @@ impl<E: Env> Inner<E> {
     /// The failure is handled already, or the data to store was given up.
     fn why_no_checkpoint(&self, error: io::Error) -> CompactError {
         match error.kind() {
-            _ if Trouble::of(&error) == Trouble::Full => CompactError::NoSpace,
+            _ if ErrorClass::of(&error) == ErrorClass::Full => CompactError::NoSpace,
             io::ErrorKind::Other if !self.shared.disk.has_failed() => CompactError::Interrupted,
             _ => CompactError::Device(error),
         }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::read::Walk;
 use super::{Inner, Mutant, ReadError};
 use crate::disk::BLOCK_BYTES;
-use crate::env::{Env, File, Open, Queue, Trouble};
+use crate::env::{Env, ErrorClass, File, Open, Queue};
 use crate::ids::Offset;
 use crate::mutants::is_active;
 use crate::segment::index::{INTERVAL_BYTES_MAX, Index, Saved, Summary};
@@ -89,7 +89,7 @@ impl<E: Env> Inner<E> {
             read_gaps::<E>(&file, segment).await
         };
         let gaps = match Box::pin(read).await {
-            Err(error) if Trouble::of(&error) == Trouble::Descriptors => return Err(error),
+            Err(error) if ErrorClass::of(&error) == ErrorClass::Descriptors => return Err(error),
             read => read.ok().flatten().filter(|_| may_be_stored()),
         };
         if is_unloaded() {

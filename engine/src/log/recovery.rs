@@ -35,7 +35,7 @@ use crate::batch::Batch;
 use crate::checkpoint::{Checkpoint, SLOTS, Slots};
 use crate::config::LogConfig;
 use crate::disk::Promise;
-use crate::env::{Entry, Env, File, Trouble, Unsynced, is_unreadable};
+use crate::env::{Entry, Env, ErrorClass, File, Unsynced, is_unreadable};
 use crate::epochs::Epochs;
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::journal::{Journal, Registration};
@@ -708,7 +708,7 @@ impl<'a, E: Env> Scan<'a, E> {
         let told = Checkpoint { sequence: self.sequence, cut: true, ..known.clone() };
         match told.write(self.env, self.dir).await {
             // A log must also open on a full device, and the cut is synced at once.
-            Err(error) if Trouble::of(&error) == Trouble::Full => return Ok(()),
+            Err(error) if ErrorClass::of(&error) == ErrorClass::Full => return Ok(()),
             told => _ = told?,
         }
         self.was_cut = true;

@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use super::writer::{FULL_PAUSE, WRITE_BACK_BYTES, WRITE_BACK_SYNCED_BYTES};
 use super::{AppendError, Durability, Inner, Mutant, Status};
 use crate::disk::blocks_added;
-use crate::env::{BLOCK_ALIGN, Env, File, Open, Trouble, is_unreadable};
+use crate::env::{BLOCK_ALIGN, Env, ErrorClass, File, Open, is_unreadable};
 use crate::ids::Offset;
 use crate::iosched::{Completion, Io};
 use crate::mutants::is_active;
@@ -59,14 +59,14 @@ impl<E: Env> Inner<E> {
         drop(permit);
         self.shared.disk.ensure_sound()?;
         let Err(error) = written else { return Ok(()) };
-        let refusal = match Trouble::of(&error) {
-            Trouble::Descriptors => AppendError::NoDescriptor,
-            Trouble::Full if self.state.borrow().status.is_at_work() => {
+        let refusal = match ErrorClass::of(&error) {
+            ErrorClass::Descriptors => AppendError::NoDescriptor,
+            ErrorClass::Full if self.state.borrow().status.is_at_work() => {
                 self.shared.disk.look_again();
                 self.waits_for_room.raise(self.waits_for_room.value() + 1);
                 AppendError::NoSpace
             }
-            Trouble::Full | Trouble::Device => return Err(error),
+            ErrorClass::Full | ErrorClass::Device => return Err(error),
         };
         if self.state.borrow_mut().queue.refusal.replace(refusal).is_none() {
             tracing::warn!(dir = %self.dir.display(), %error, "accepted batches wait for their segment");
@@ -232,7 +232,7 @@ impl<E: Env> Inner<E> {
         self.shared.disk.look_again();
         self.list_reserved();
         match output.file.allocate(write.start, padded + ahead - write.start).await {
-            Err(error) if Trouble::of(&error) == Trouble::Device => Err(error),
+            Err(error) if ErrorClass::of(&error) == ErrorClass::Device => Err(error),
             _ => Ok(()),
         }
     }

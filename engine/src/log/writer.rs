@@ -5,7 +5,7 @@
 //! * No space, or no descriptor: the batch is refused, nothing of it is left, and the next one may be
 //!   taken.
 //!
-//! [`Trouble`] tells them apart.
+//! [`ErrorClass`] tells them apart.
 
 use std::io;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use zerocopy::IntoBytes;
 use super::{AppendError, Durability, Inner, Mutant, State, Status};
 use crate::batch::{Checked, Header, Stamp};
 use crate::disk::{DECISION_PERCENT, EMPTY_MARKER_PERCENT, MARKER_PERCENT, blocks_added};
-use crate::env::{Env, Queue, Trouble, Unsynced, patiently};
+use crate::env::{Env, ErrorClass, Queue, Unsynced, patiently};
 use crate::epochs::TooManyEpochs;
 use crate::ids::Offset;
 use crate::journal::{At, Kind};
@@ -229,10 +229,10 @@ impl<E: Env> Inner<E> {
             Err(PutError::Epochs(error)) => return Err(error.into()),
             Err(PutError::Device(error)) => error,
         };
-        Err(match Trouble::of(&error) {
-            Trouble::Full => AppendError::NoSpace,
-            Trouble::Descriptors => AppendError::NoDescriptor,
-            Trouble::Device => {
+        Err(match ErrorClass::of(&error) {
+            ErrorClass::Full => AppendError::NoSpace,
+            ErrorClass::Descriptors => AppendError::NoDescriptor,
+            ErrorClass::Device => {
                 self.fail("writing", &error);
                 AppendError::DiskFailed
             }
@@ -273,7 +273,7 @@ impl<E: Env> Inner<E> {
         what: impl AsyncFn() -> io::Result<T>,
     ) -> io::Result<T> {
         let once = async || match what().await {
-            Err(error) if Trouble::of(&error) == Trouble::Descriptors => {
+            Err(error) if ErrorClass::of(&error) == ErrorClass::Descriptors => {
                 self.ensure_works()?;
                 let blamed = is_active(Mutant::BlameDevice);
                 Err(if blamed { io::Error::other(error) } else { error })
@@ -287,7 +287,7 @@ impl<E: Env> Inner<E> {
     pub(super) async fn insist<T>(&self, what: impl AsyncFn() -> io::Result<T>) -> io::Result<T> {
         loop {
             match self.patiently(&what).await {
-                Err(error) if Trouble::of(&error) == Trouble::Full => {}
+                Err(error) if ErrorClass::of(&error) == ErrorClass::Full => {}
                 done => return done,
             }
             self.env.sleep_until(self.env.now().after(FULL_PAUSE)).await;

@@ -21,7 +21,7 @@ use std::time::Duration;
 use config::copies;
 use coordinator::cluster::Topic;
 use engine::config::LogConfig;
-use engine::env::{Queue, Trouble};
+use engine::env::{ErrorClass, Queue};
 use engine::ids::{TopicId, TopicPartition};
 use engine::log::OpenError;
 use engine::log::moving::remove_mark;
@@ -162,7 +162,7 @@ impl<E: NetEnv> Drop for Opening<'_, E> {
 /// Whether the device or the process is out of something that it may have again later: space, or
 /// file descriptors.
 fn is_short(error: &io::Error) -> bool {
-    Trouble::of(error) != Trouble::Device
+    ErrorClass::of(error) != ErrorClass::Device
 }
 
 /// Opens a partition behind few other openings.

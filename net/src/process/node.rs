@@ -10,7 +10,7 @@ use config::listeners;
 use coordinator::image::delta::Delta;
 use coordinator::metadata::Metadata;
 use coordinator::quorum::Refusal;
-use engine::env::{Queue, Trouble};
+use engine::env::{ErrorClass, Queue};
 use engine::log::Mutant;
 use engine::mutants::is_active;
 use engine::wait::Watch;
@@ -275,7 +275,7 @@ fn on_replayed<E: NetEnv>(
         }
         Ok(_) => {}
         // A lack of room, descriptors or threads must not brand a sound directory.
-        Err(error) if stores.dirs.is_vital(at) || Trouble::of(&error) != Trouble::Device => {
+        Err(error) if stores.dirs.is_vital(at) || ErrorClass::of(&error) != ErrorClass::Device => {
             return Err(NodeError::Journal(error));
         }
         Err(error) => stores.fail(at, &format!("reading its journal back: {error}")),
@@ -478,7 +478,7 @@ impl<E: NetEnv> Shard<E> {
                     }
                 }
                 Err(error)
-                    if stores.dirs.is_vital(at) || Trouble::of(&error) != Trouble::Device =>
+                    if stores.dirs.is_vital(at) || ErrorClass::of(&error) != ErrorClass::Device =>
                 {
                     return Err(NodeError::Journal(error));
                 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use engine::env::{BLOCK_ALIGN, Env, File, Open, Trouble, patiently};
+use engine::env::{BLOCK_ALIGN, Env, ErrorClass, File, Open, patiently};
 use engine::mutants::{active, is_active};
 
 use super::super::facts::Facts;
@@ -127,7 +127,7 @@ impl<E: Env> Writer<E> {
         self.alive()?;
         match self.make_room(bytes).await {
             // The only error that allows a retry.
-            Err(error) if Trouble::of(&error) == Trouble::Full => Err(error),
+            Err(error) if ErrorClass::of(&error) == ErrorClass::Full => Err(error),
             result => self.note(result),
         }
     }
@@ -147,7 +147,9 @@ impl<E: Env> Writer<E> {
         if self.segments.back().is_none_or(|last| last.position() >= SEGMENT_BYTES) {
             match self.begin(self.end()).await {
                 // The last segment has a margin for what a leader must write, and may grow longer.
-                Err(error) if Trouble::of(&error) == Trouble::Full && !self.segments.is_empty() => {
+                Err(error)
+                    if ErrorClass::of(&error) == ErrorClass::Full && !self.segments.is_empty() =>
+                {
                     self.env.remove_if_there(&super::path(&self.dir, self.end())).await?;
                     self.sync_names().await?;
                 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use super::{Fault, RepairError, Replicas};
 use crate::batch::{Batch, batches};
 use crate::env::memory::Pages;
-use crate::env::{BLOCK_ALIGN, Env, File, Open, Trouble, is_unreadable};
+use crate::env::{BLOCK_ALIGN, Env, ErrorClass, File, Open, is_unreadable};
 use crate::ids::Offset;
 use crate::log::Inner;
 use crate::segment::{Segment, log_path};
@@ -49,7 +49,7 @@ impl<E: Env> Inner<E> {
         segment.is_patching.set(false);
         segment.ahead.forget();
         if let Err(error) = &written
-            && Trouble::of(error) == Trouble::Device
+            && ErrorClass::of(error) == ErrorClass::Device
         {
             self.fail("repairing", error);
         }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use config::dynamic::MOVE_RATE;
 use coordinator::controller::{Reply, Request};
-use engine::env::{File, Open, Queue, Trouble};
+use engine::env::{ErrorClass, File, Open, Queue};
 use engine::ids::{BrokerEpoch, TopicPartition};
 use engine::log::moving::{has_mark, remove_mark, unfinished};
 
@@ -210,7 +210,7 @@ async fn carry_out<E: NetEnv>(
             Ok(()) => remove_mark(env, &to).await?,
             // A start without the new directory would take the old copy for the only one.
             Err(error)
-                if Trouble::of(&error) != Trouble::Device
+                if ErrorClass::of(&error) != ErrorClass::Device
                     && matches!(size(env, &from).await, Ok(Some(_)))
                     && !stores.has_failed(source) =>
             {

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coordinator::image::Image;
 use engine::config::LogConfig;
-use engine::env::{Env, Space, Trouble, patiently};
+use engine::env::{Env, ErrorClass, Space, patiently};
 use engine::histogram::Histogram;
 use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use engine::iosched::Totals;
@@ -389,7 +389,9 @@ impl<E: Env> Stores<E> {
                 continue;
             }
             let found = match dir.stored_for(env, shard, &owner).await {
-                Err(error) if !self.dirs.is_vital(at) && Trouble::of(&error) == Trouble::Device => {
+                Err(error)
+                    if !self.dirs.is_vital(at) && ErrorClass::of(&error) == ErrorClass::Device =>
+                {
                     self.fail(at, &format!("looking for partitions: {error}"));
                     lacks = true;
                     continue;
@@ -616,7 +618,7 @@ impl<E: Env> Stores<E> {
         match result {
             // The topic has been deleted meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) if Trouble::of(&error) == Trouble::Device => {
+            Err(error) if ErrorClass::of(&error) == ErrorClass::Device => {
                 self.shared(at).disk.fail(&format!("using the inventory: {error}"));
                 Ok(None)
             }
@@ -638,8 +640,7 @@ impl<E: Env> Stores<E> {
             let opened =
                 Log::open_verified(env, &dir, id, config.clone(), shared, Expected::default())
                     .await;
-            let is_full =
-                matches!(&opened, Err(OpenError::Device(it)) if Trouble::of(it) == Trouble::Full);
+            let is_full = matches!(&opened, Err(OpenError::Device(it)) if ErrorClass::of(it) == ErrorClass::Full);
             let next = others.find(|&at| is_full && !self.dirs.all[at].has_failed());
             let Some(next) = next else { return opened };
             // The next start might prefer even an empty directory to the real copy.

@@ -15,7 +15,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coordinator::controller::DirState;
-use engine::env::{Env, File, Open, Trouble};
+use engine::env::{Env, ErrorClass, File, Open};
 use engine::time::Instant;
 use futures_lite::future;
 
@@ -149,7 +149,7 @@ pub(crate) async fn watch<E: Env>(
         match written {
             // Another user's probe file says nothing about the device.
             Err(error)
-                if Trouble::of(&error) == Trouble::Device
+                if ErrorClass::of(&error) == ErrorClass::Device
                     && error.kind() != io::ErrorKind::PermissionDenied =>
             {
                 failures += 1;

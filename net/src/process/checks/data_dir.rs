@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use engine::env::Trouble;
+use engine::env::ErrorClass;
 use engine::env::real::permissions;
 use engine::ids::BrokerId;
 use nix::errno::Errno;
@@ -47,7 +47,7 @@ impl DataLock {
                     let process = format!("{}\n", std::process::id());
                     let noted = file.write_all_at(process.as_bytes(), 0);
                     match noted.and_then(|()| file.set_len(process.len() as u64)) {
-                        Err(error) if Trouble::of(&error) != Trouble::Full => {
+                        Err(error) if ErrorClass::of(&error) != ErrorClass::Full => {
                             return Err(failed(error));
                         }
                         _ => return Ok(DataLock { _file: file }),
