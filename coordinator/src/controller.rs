@@ -64,7 +64,7 @@ pub use links::{CLIENT_BYTES_MAX, LinkChange, SourceTopic, Transition};
 pub use liveness::Soft;
 pub use mutant::{HealingMutant, Mutant};
 pub use past::{Past, RUNS_MAX};
-pub use refusal::{Refusal, Why};
+pub use refusal::{Refusal, RefusalKind};
 #[doc(hidden)]
 pub use relocation::EPOCH_LEAP_MIN;
 pub use report::{DirReport, DirState, LogEnd, LogReport, Report};

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use config::IMAGE_DEFAULT;
 use config::internal::InternalTopic;
 use coordinator::cluster::Topic;
-use coordinator::controller::{self, NewTopic, USUAL_REPLICAS, Why};
+use coordinator::controller::{self, NewTopic, RefusalKind, USUAL_REPLICAS};
 use coordinator::group::config::RECORDS_BYTES_MAX;
 use coordinator::group::partition_of;
 use coordinator::image::delta::Delta;
@@ -265,7 +265,7 @@ pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topi
             for refusal in created.into_iter().filter_map(|(_, created)| created.err()) {
                 // Log once: clients retry many times a second. Losing a race with another client is
                 // normal.
-                if refusal.why != Why::TopicExists && !M::host(shard).told.replace(true) {
+                if refusal.why != RefusalKind::TopicExists && !M::host(shard).told.replace(true) {
                     let hint = "clients wait for it; see its replication factor in the settings";
                     tracing::warn!(topic = M::TOPIC, %refusal, hint, "a topic cannot be created yet");
                 }

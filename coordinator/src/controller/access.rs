@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{AccessEdit, Controller, Edited, Refusal, Why, features};
+use super::{AccessEdit, Controller, Edited, Refusal, RefusalKind, features};
 use crate::cluster::access::{Access, AccessChange, Credential, Hidden, Mechanism, Token};
 use crate::cluster::acl::{Acl, CLUSTER_NAME, Filter, ResourceType};
 use crate::cluster::features::ACCESS;
@@ -80,19 +80,19 @@ pub(super) fn sweep(seen: Observed<'_, Controller>, records: &mut Vec<Record>) {
 }
 
 fn limit(count: usize, max: usize, unit: &str) -> Result<(), Refusal> {
-    require(count <= max, Why::LimitReached, format_args!("The limit is {max} {unit}."))
+    require(count <= max, RefusalKind::LimitReached, format_args!("The limit is {max} {unit}."))
 }
 
 fn limit_names<'n>(names: impl IntoIterator<Item = &'n str>) -> Result<(), Refusal> {
     names.into_iter().try_for_each(|name| limit(name.len(), NAME_BYTES_MAX, "bytes in a name"))
 }
 
-fn require(holds: bool, why: Why, message: impl ToString) -> Result<(), Refusal> {
+fn require(holds: bool, why: RefusalKind, message: impl ToString) -> Result<(), Refusal> {
     if holds { Ok(()) } else { Err(Refusal::new(why, message.to_string())) }
 }
 
 fn valid(holds: bool, message: impl ToString) -> Result<(), Refusal> {
-    require(holds, Why::RequestInvalid, message)
+    require(holds, RefusalKind::RequestInvalid, message)
 }
 
 /// The changes of one request so far.
@@ -187,7 +187,8 @@ impl Pending<'_> {
         mechanism: Mechanism,
         credential: Option<Credential>,
     ) -> Result<(), Refusal> {
-        let acceptable = |holds, message| require(holds, Why::CredentialUnacceptable, message);
+        let acceptable =
+            |holds, message| require(holds, RefusalKind::CredentialUnacceptable, message);
         acceptable(!name.is_empty(), "Username must not be empty")?;
         limit_names([&*name])?;
         let known = self.access.users.get(&*name);
@@ -200,7 +201,11 @@ impl Pending<'_> {
             credentials.insert(mechanism, credential);
         } else {
             let message = "Attempt to delete a user credential that does not exist";
-            require(credentials.remove(&mechanism).is_some(), Why::UnknownCredential, message)?;
+            require(
+                credentials.remove(&mechanism).is_some(),
+                RefusalKind::UnknownCredential,
+                message,
+            )?;
         }
         self.add(AccessChange::User { name, credentials })
     }
@@ -228,15 +233,20 @@ impl Pending<'_> {
     ) -> Result<(String, i64), Refusal> {
         let now = self.seen.at.wall.0;
         let found = self.access.tokens.iter().find(|(_, token)| token.digest == *digest);
-        let (_, token) = found.ok_or_else(|| Refusal::new(Why::UnknownToken, "No such token."))?;
+        let (_, token) =
+            found.ok_or_else(|| Refusal::new(RefusalKind::UnknownToken, "No such token."))?;
         let may = token.owner == *by || token.renewers.contains(by);
-        require(may, Why::TokenOwnerMismatch, "Only its owner and its renewers may do that.")?;
+        require(
+            may,
+            RefusalKind::TokenOwnerMismatch,
+            "Only its owner and its renewers may do that.",
+        )?;
         let id = token.id.clone();
         if after_ms < 0 {
             self.write(AccessChange::TokenRemoved(id.clone()));
             return Ok((id, now));
         }
-        require(token.expires_ms >= now, Why::TokenExpired, "The token has expired.")?;
+        require(token.expires_ms >= now, RefusalKind::TokenExpired, "The token has expired.")?;
         let expires_ms = token.max_ms.min(now.saturating_add(after_ms));
         self.write(AccessChange::Token(Arc::new(Token { expires_ms, ..Token::clone(token) })));
         Ok((id, expires_ms))

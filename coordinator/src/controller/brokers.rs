@@ -8,8 +8,8 @@ use engine::mutants::active;
 use super::changes::{Changes, Returning};
 use super::sweeps::{Cursor, Task};
 use super::{
-    Controller, Loss, Mutant, Refusal, Registered, Registration, Soft, Why, features, liveness,
-    rebuild, relocation,
+    Controller, Loss, Mutant, Refusal, RefusalKind, Registered, Registration, Soft, features,
+    liveness, rebuild, relocation,
 };
 use crate::cluster::features::{self as levels, FeatureRange, LOST_RECORDS, METADATA_VERSION};
 use crate::cluster::{Broker, Cluster, ClusterId, DirectoryId, Incarnation, Record};
@@ -170,29 +170,29 @@ fn check(
     let Registration { id, endpoints, cluster: belongs_to, directory, .. } = registration;
     if id.0 < 0 || endpoints.is_empty() {
         let message = format!("Broker {id} needs a non-negative id and an endpoint.");
-        return Err(Refusal::new(Why::RequestInvalid, message));
+        return Err(Refusal::new(RefusalKind::RequestInvalid, message));
     }
     let ours = cluster.id().or(seen.config.cluster.as_ref());
     if let (Some(ours), Some(theirs)) = (ours, belongs_to)
         && ours != theirs
     {
         let message = format!("Expected cluster ID {ours}, but got cluster ID {theirs}");
-        return Err(Refusal::new(Why::ForeignCluster, message));
+        return Err(Refusal::new(RefusalKind::ForeignCluster, message));
     }
     let known = cluster.broker(*id);
     if known.is_none() && cluster.broker_count() >= seen.config.brokers_max {
         let message = format!("The limit of {} brokers is reached.", seen.config.brokers_max);
-        return Err(Refusal::new(Why::LimitReached, message));
+        return Err(Refusal::new(RefusalKind::LimitReached, message));
     }
     if let Some(known) = known
         && !succeeds(cluster, known, registration)
         && (!known.fenced || soft.has_session(seen, known))
     {
         if soft.rivals(seen, *id, registration.incarnation) {
-            return Err(Refusal::new(Why::RegistrationInvalid, rivalry(known, *directory)));
+            return Err(Refusal::new(RefusalKind::RegistrationInvalid, rivalry(known, *directory)));
         }
         let message = "Another broker is registered with that broker id.";
-        return Err(Refusal::new(Why::DuplicateBroker, message));
+        return Err(Refusal::new(RefusalKind::DuplicateBroker, message));
     }
     let of_another = cluster.brokers().find(|known| {
         known.id != *id && known.directory == *directory && known.directory != DirectoryId::UNKNOWN
@@ -200,7 +200,7 @@ fn check(
     if let Some(other) = of_another {
         let message =
             format!("Broker {} is already registered with directory {directory}", other.id);
-        return Err(Refusal::new(Why::RegistrationInvalid, message));
+        return Err(Refusal::new(RefusalKind::RegistrationInvalid, message));
     }
     relocation::check(seen, soft, registration)
 }
@@ -240,7 +240,7 @@ pub(super) fn unregister(
 ) -> Result<Option<()>, Refusal> {
     let Some(known) = seen.hard.broker(broker) else {
         let message = format!("Broker ID {broker} is not currently registered");
-        return Err(Refusal::new(Why::UnknownBroker, message));
+        return Err(Refusal::new(RefusalKind::UnknownBroker, message));
     };
     let mut changes = Changes::new(seen);
     let rest = changes.forget(from, broker);
@@ -263,12 +263,12 @@ pub(super) fn in_session(
 ) -> Result<&Arc<Broker>, Refusal> {
     let Some(known) = cluster.broker(broker) else {
         let message = format!("No broker registration found for broker id {broker}");
-        return Err(Refusal::new(Why::StaleBrokerEpoch, message));
+        return Err(Refusal::new(RefusalKind::StaleBrokerEpoch, message));
     };
     if known.epoch != epoch {
         let message =
             format!("Expected broker epoch {}, but got broker epoch {epoch}", known.epoch);
-        return Err(Refusal::new(Why::StaleBrokerEpoch, message));
+        return Err(Refusal::new(RefusalKind::StaleBrokerEpoch, message));
     }
     Ok(known)
 }

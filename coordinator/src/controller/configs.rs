@@ -10,7 +10,9 @@ use engine::config::{ConfigError, Kind, setting, setting_of_broker};
 use super::changes::Changes;
 use super::durability::{self, flush_messages};
 use super::topics::{distinct, unknown_topic};
-use super::{Change, ConfigChange, Controller, Defaults, Edit, Refusal, Rules, Why, features};
+use super::{
+    Change, ConfigChange, Controller, Defaults, Edit, Refusal, RefusalKind, Rules, features,
+};
 use crate::cluster::features::{GROUP_SETTINGS, NEWER_SETTINGS, SHARE_VERSION, STREAMS_VERSION};
 use crate::cluster::names::check_topic_name;
 use crate::cluster::usage::Measure;
@@ -58,7 +60,7 @@ impl SettingsRoom {
         if self.checked + long > CHECKED_BYTES_MAX {
             let message =
                 format!("One request may change {CHECKED_BYTES_MAX} bytes of long settings.");
-            return Err(Refusal::new(Why::LimitReached, message));
+            return Err(Refusal::new(RefusalKind::LimitReached, message));
         }
         self.checked += long;
         Ok(())
@@ -75,7 +77,7 @@ impl SettingsRoom {
         self.left = self.left.checked_sub(growth).ok_or_else(|| {
             let message =
                 format!("The settings of all topics and groups would exceed {} bytes.", self.max);
-            Refusal::new(Why::LimitReached, message)
+            Refusal::new(RefusalKind::LimitReached, message)
         })?;
         Ok(())
     }
@@ -90,7 +92,7 @@ pub(super) fn of_new_topic(
         wanted.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name.as_str()).collect();
     if !nulls.is_empty() {
         return Err(Refusal::new(
-            Why::ConfigInvalid,
+            RefusalKind::ConfigInvalid,
             format!("Null value not supported for topic configs: {}", nulls.join(",")),
         ));
     }
@@ -172,7 +174,7 @@ fn each(
             let name = change.name.clone();
             if duplicate {
                 let message = "Each resource must appear at most once.";
-                return (name, Err(Refusal::new(Why::RequestInvalid, message)));
+                return (name, Err(Refusal::new(RefusalKind::RequestInvalid, message)));
             }
             (name, alter(change))
         })
@@ -224,10 +226,10 @@ fn alter_topic(
 ) -> Result<Option<Record>, Refusal> {
     if change.name.is_empty() {
         let message = "Default topic resources are not allowed.";
-        return Err(Refusal::new(Why::RequestInvalid, message));
+        return Err(Refusal::new(RefusalKind::RequestInvalid, message));
     }
     check_topic_name(&change.name)
-        .map_err(|message| Refusal::new(Why::TopicNameInvalid, message))?;
+        .map_err(|message| Refusal::new(RefusalKind::TopicNameInvalid, message))?;
     let topic = seen.hard.topic(&change.name);
     let before = topic.map(|topic| topic.overrides.clone()).unwrap_or_default();
     let partitions = topic.map_or(0, |topic| topic.partitions.len());
@@ -244,7 +246,7 @@ fn alter_topic(
         && !only_compacts(&after)
     {
         let message = "An internal topic needs cleanup.policy=compact, or it loses offsets and transactions, or fills the disk.";
-        return Err(Refusal::new(Why::ConfigInvalid, message));
+        return Err(Refusal::new(RefusalKind::ConfigInvalid, message));
     }
     let topic = topic.ok_or_else(unknown_topic)?;
     super::tiers::check_settings(seen.hard, &topic.name, &before, &after)?;
@@ -273,11 +275,11 @@ fn alter_group(
     let group = change.name;
     if group.is_empty() {
         let message = "Default group resources are not allowed.";
-        return Err(Refusal::new(Why::RequestInvalid, message));
+        return Err(Refusal::new(RefusalKind::RequestInvalid, message));
     }
     if group.len() > NAME_BYTES_MAX {
         let message = format!("A group's name is longer than {NAME_BYTES_MAX} bytes.");
-        return Err(Refusal::new(Why::RequestInvalid, message));
+        return Err(Refusal::new(RefusalKind::RequestInvalid, message));
     }
     let before = seen.hard.group_overrides(&group).cloned().unwrap_or_default();
     let mut after = changed(seen, &before, change.change, 0)?;
@@ -299,7 +301,7 @@ fn alter_group(
         *room = room.checked_sub(1).ok_or_else(|| {
             let most = seen.config.configured_groups_max;
             let message = format!("{most} groups have settings of their own already.");
-            Refusal::new(Why::LimitReached, message)
+            Refusal::new(RefusalKind::LimitReached, message)
         })?;
     }
     let Some(changes) = difference(&before, &after) else { return Ok(None) };
@@ -331,7 +333,7 @@ fn check_group(
     let checked = seen.config.group_times.check_own(&of_consumers);
     let checked = checked.and_then(|_| seen.config.streams_groups.check_own(&of_streams));
     let checked = checked.and_then(|_| seen.config.share_groups.check_own(&of_shares));
-    checked.map_err(|error| Refusal::new(Why::ConfigInvalid, error.to_string()))?;
+    checked.map_err(|error| Refusal::new(RefusalKind::ConfigInvalid, error.to_string()))?;
     // An older controller would refuse every later change of this group.
     let types =
         [(of_shares, "share", SHARE_VERSION, 2), (of_streams, "streams", STREAMS_VERSION, 1)];
@@ -342,7 +344,7 @@ fn check_group(
                 "{name} needs {kind} groups. When all nodes run this release: kafka-features \
                  upgrade --feature {feature}={level}"
             );
-            return Err(Refusal::new(Why::ConfigInvalid, message));
+            return Err(Refusal::new(RefusalKind::ConfigInvalid, message));
         }
     }
     Ok(())
@@ -377,7 +379,7 @@ fn check_mentions<'a>(
     let mut names = BTreeSet::new();
     if !mentions.clone().all(|(name, _)| names.insert(name)) {
         let message = "Error due to duplicate config keys";
-        return Err(Refusal::new(Why::RequestInvalid, message));
+        return Err(Refusal::new(RefusalKind::RequestInvalid, message));
     }
     let nulls: Vec<&str> =
         mentions.filter(|(_, has_value)| !has_value).map(|(name, _)| name.as_str()).collect();
@@ -385,7 +387,7 @@ fn check_mentions<'a>(
         return Ok(());
     }
     let message = format!("Null value not supported for : {}", nulls.join(", "));
-    Err(Refusal::new(Why::RequestInvalid, message))
+    Err(Refusal::new(RefusalKind::RequestInvalid, message))
 }
 
 impl Change {
@@ -446,7 +448,7 @@ fn edited(before: &Overrides, edits: Vec<(String, Edit)>) -> Result<Overrides, R
 fn list_of(overrides: &Overrides, name: &str, edit: &str) -> Result<Vec<String>, Refusal> {
     let Some(setting) = setting(name).filter(|setting| setting.kind == Kind::List) else {
         let message = format!("Can't {edit} to key {name} because its type is not LIST.");
-        return Err(Refusal::new(Why::ConfigInvalid, message));
+        return Err(Refusal::new(RefusalKind::ConfigInvalid, message));
     };
     let list = overrides.get(name).map_or(setting.default, String::as_str);
     Ok(items_of(list).map(str::to_string).collect())
@@ -461,7 +463,7 @@ fn check_lags(overrides: &Overrides) -> Result<(), Refusal> {
     let lag = |name| overrides.get(name).and_then(|text: &String| text.trim().parse::<i64>().ok());
     match (lag("min.compaction.lag.ms"), lag("max.compaction.lag.ms")) {
         (Some(min), Some(max)) if min > max => Err(Refusal::new(
-            Why::ConfigInvalid,
+            RefusalKind::ConfigInvalid,
             format!("min.compaction.lag.ms ({min}) exceeds max.compaction.lag.ms ({max})."),
         )),
         _ => Ok(()),
@@ -476,7 +478,8 @@ fn check(
 ) -> Result<(), Refusal> {
     check_length(seen, overrides.iter(), partitions)?;
     for (name, value) in overrides {
-        let refused = |error: ConfigError| Refusal::new(Why::ConfigInvalid, error.to_string());
+        let refused =
+            |error: ConfigError| Refusal::new(RefusalKind::ConfigInvalid, error.to_string());
         engine::config::parse(name, value).map_err(refused)?;
         check_known_to_all(seen, name, value)?;
     }
@@ -518,7 +521,7 @@ fn check_length<'a>(
         let most = most.min(i16::MAX as usize);
         if name.len().max(value.len()) > most {
             let message = format!("A config name or value is longer than {most} bytes.");
-            return Err(Refusal::new(Why::ConfigInvalid, message));
+            return Err(Refusal::new(RefusalKind::ConfigInvalid, message));
         }
     }
     Ok(())

@@ -6,7 +6,7 @@
 use engine::ids::BrokerId;
 
 use super::rules::override_of;
-use super::{Controller, Refusal, Why};
+use super::{Controller, Refusal, RefusalKind};
 use crate::cluster::features::UNSYNCED_BY_DEFAULT;
 use crate::cluster::{Overrides, Topic};
 use crate::machine::Observed;
@@ -53,5 +53,5 @@ pub(super) fn check_change(
          could lead without them. Start or unregister it first.",
         topic.name
     );
-    Err(Refusal::new(Why::ConfigInvalid, message))
+    Err(Refusal::new(RefusalKind::ConfigInvalid, message))
 }

@@ -6,7 +6,7 @@ use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
 use super::comparison::Comparison;
 use super::reports::Reports;
-use super::{Controller, ElectionKind, Refusal, Rules, Why};
+use super::{Controller, ElectionKind, Refusal, RefusalKind, Rules};
 use crate::cluster::{Cluster, Partition, Record};
 use crate::machine::Observed;
 
@@ -56,16 +56,16 @@ fn elect_one(
     partition: PartitionIndex,
 ) -> Result<(), Refusal> {
     let Some(topic) = seen.hard.topic(name) else {
-        return Err(Refusal::new(Why::UnknownTopic, format!("No such topic as {name}")));
+        return Err(Refusal::new(RefusalKind::UnknownTopic, format!("No such topic as {name}")));
     };
     let id = TopicPartition { topic: topic.id, partition };
     let Some(before) = changes.partition(id) else {
         let message = format!("No such partition as {name}-{partition}");
-        return Err(Refusal::new(Why::UnknownTopic, message));
+        return Err(Refusal::new(RefusalKind::UnknownTopic, message));
     };
     if !is_needed(kind, before) {
         let message = "Leader election not needed for topic partition.";
-        return Err(Refusal::new(Why::ElectionNotNeeded, message));
+        return Err(Refusal::new(RefusalKind::ElectionNotNeeded, message));
     }
     let election = match kind {
         ElectionKind::Preferred => Election::Preferred,
@@ -84,11 +84,11 @@ fn elect_one(
         }
         _ => Err(match kind {
             ElectionKind::Preferred => Refusal::new(
-                Why::PreferredLeaderNotAvailable,
+                RefusalKind::PreferredLeaderNotAvailable,
                 "The preferred leader was not available.",
             ),
             ElectionKind::Unclean => Refusal::new(
-                Why::EligibleLeadersNotAvailable,
+                RefusalKind::EligibleLeadersNotAvailable,
                 "Eligible topic partition leaders are not available.",
             ),
         }),
@@ -113,7 +113,7 @@ fn unclean(
                 "Broker {silent} has not reported its log yet, and may have the most records. \
                  Try again, or stop that broker to elect without it."
             );
-            Err(Refusal::new(Why::EligibleLeadersNotAvailable, message))
+            Err(Refusal::new(RefusalKind::EligibleLeadersNotAvailable, message))
         }
         None => Ok(Election::Unclean),
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::mutants::active;
 
-use super::{Controller, FeatureUpdate, Mutant, Refusal, Registration, UpgradeKind, Why};
+use super::{Controller, FeatureUpdate, Mutant, Refusal, RefusalKind, Registration, UpgradeKind};
 use crate::cluster::features::{
     DEFAULTS_VERSION, FEATURES, FeatureRange, LINK_VERSION, METADATA_VERSION, NO_WAY_BACK,
     SHARE_VERSION, SILENT, TIER_VERSION, feature_named,
@@ -56,7 +56,7 @@ pub(super) fn require_of(cluster: &Cluster, what: &str, level: i16) -> Result<()
         "{what} need metadata.version {level}, and the cluster's is {present}. When all nodes run \
          this release: kafka-features upgrade --feature metadata.version={level}"
     );
-    Err(Refusal::new(Why::FeatureUnsupported, message))
+    Err(Refusal::new(RefusalKind::FeatureUnsupported, message))
 }
 
 /// The ranges that the broker supports, provided that they cover the finalized levels.
@@ -79,7 +79,7 @@ pub(super) fn check_ranges(
                 "Unable to register because the broker does not support finalized version {level} \
                  of {name}. The broker wants a version between {min} and {max}, inclusive."
             );
-            return Err(Refusal::new(Why::FeatureUnsupported, message));
+            return Err(Refusal::new(RefusalKind::FeatureUnsupported, message));
         }
     }
     Ok(ranges)
@@ -105,7 +105,7 @@ pub(super) fn update(
         let blame = |refusal| (update.name.clone(), refusal);
         if !names.insert(&update.name) {
             let message = "Each feature must appear at most once.";
-            return Err(blame(Refusal::new(Why::RequestInvalid, message)));
+            return Err(blame(Refusal::new(RefusalKind::RequestInvalid, message)));
         }
         check(seen.hard, update).map_err(blame)?;
     }
@@ -123,7 +123,7 @@ fn check(cluster: &Cluster, update: &FeatureUpdate) -> Result<(), Refusal> {
     let FeatureUpdate { name, level, kind } = update;
     let refuse = |reason: String| {
         let message = format!("Invalid update version {level} for feature {name}. {reason}");
-        Err(Refusal::new(Why::FeatureUpdateInvalid, message))
+        Err(Refusal::new(RefusalKind::FeatureUpdateInvalid, message))
     };
     if *level < 0 {
         return refuse("A feature version cannot be less than 0.".into());
@@ -173,7 +173,7 @@ fn check(cluster: &Cluster, update: &FeatureUpdate) -> Result<(), Refusal> {
             "Invalid metadata.version {level}. Unsafe metadata downgrade is not supported in this \
              version."
         );
-        return Err(Refusal::new(Why::FeatureUpdateInvalid, message));
+        return Err(Refusal::new(RefusalKind::FeatureUpdateInvalid, message));
     }
     Ok(())
 }

@@ -8,7 +8,9 @@ use super::change::{Candidates, Election, Remedy, Target};
 use super::changes::Changes;
 use super::report::DirState;
 use super::reports::Reports;
-use super::{AlteredPartitions, Controller, IsrChange, Loss, Mutant, Refusal, Rules, Why, brokers};
+use super::{
+    AlteredPartitions, Controller, IsrChange, Loss, Mutant, Refusal, RefusalKind, Rules, brokers,
+};
 use crate::cluster::{Partition, PartitionEpoch, Record};
 use crate::machine::Observed;
 
@@ -39,7 +41,10 @@ fn alter_one(
 ) -> Result<Partition, Refusal> {
     let id = wanted.partition;
     let Some(topic) = seen.hard.topic_by_id(id.topic) else {
-        return Err(Refusal::new(Why::UnknownTopicId, "This server does not host this topic ID."));
+        return Err(Refusal::new(
+            RefusalKind::UnknownTopicId,
+            "This server does not host this topic ID.",
+        ));
     };
     let Some(before) = changes.partition(id) else {
         return Err(super::topics::unknown_topic());
@@ -52,7 +57,7 @@ fn alter_one(
         joining.find(|one| reports.state_of(seen.hard, *one, id) == DirState::Stalled)
     {
         let message = format!("Broker {one} cannot be in the ISR: its log directory is stalled.");
-        return Err(Refusal::new(Why::IneligibleReplica, message));
+        return Err(Refusal::new(RefusalKind::IneligibleReplica, message));
     }
     let rules = Rules::of(topic, seen.hard, seen.config);
     let target = Target {
@@ -69,7 +74,7 @@ fn alter_one(
         return Ok(after);
     }
     let message = "The reassignment of the partition is done, and another replica leads it.";
-    Err(Refusal::new(Why::NewLeaderElected, message))
+    Err(Refusal::new(RefusalKind::NewLeaderElected, message))
 }
 
 /// Begins new leader epochs for partitions whose leader cannot continue in its epoch. Another live
@@ -165,39 +170,39 @@ fn check(
     let (leader_epoch, epoch) = (wanted.leader_epoch, wanted.partition_epoch);
     if leader_epoch > before.leader_epoch || epoch > before.epoch {
         return refuse(
-            Why::NotController,
+            RefusalKind::NotController,
             "The broker knows a newer state of the partition than this controller.".into(),
         );
     }
     if leader_epoch < before.leader_epoch {
         return refuse(
-            Why::FencedLeaderEpoch,
+            RefusalKind::FencedLeaderEpoch,
             format!("The current leader epoch is {}, not {leader_epoch}.", before.leader_epoch),
         );
     }
     if before.leader != Some(broker) {
         let leader = before.leader.map_or("none".into(), |leader| leader.to_string());
-        return refuse(Why::RequestInvalid, format!("The current leader is {leader}."));
+        return refuse(RefusalKind::RequestInvalid, format!("The current leader is {leader}."));
     }
     if epoch < before.epoch && !is_active(Mutant::StalePartitionEpoch) {
         let message =
             format!("The current partition epoch is {}, not {}.", before.epoch.0, epoch.0);
-        return refuse(Why::InvalidUpdateVersion, message);
+        return refuse(RefusalKind::InvalidUpdateVersion, message);
     }
     let mut members: Vec<BrokerId> = wanted.isr.iter().map(|(member, _)| *member).collect();
     members.sort_unstable();
     let distinct = members.windows(2).all(|pair| pair[0] != pair[1]);
     if !distinct || !members.iter().all(|member| before.replicas.contains(member)) {
-        return refuse(Why::RequestInvalid, format!("The ISR {members:?} is invalid."));
+        return refuse(RefusalKind::RequestInvalid, format!("The ISR {members:?} is invalid."));
     }
     if !members.contains(&broker) {
         let message = format!("The ISR {members:?} does not include the leader.");
-        return refuse(Why::RequestInvalid, message);
+        return refuse(RefusalKind::RequestInvalid, message);
     }
     for (member, epoch) in &wanted.isr {
         if let Some(reason) = ineligible(seen, *member, *epoch) {
             let message = format!("Broker {member} cannot be in the ISR: {reason}.");
-            return refuse(Why::IneligibleReplica, message);
+            return refuse(RefusalKind::IneligibleReplica, message);
         }
     }
     Ok(())

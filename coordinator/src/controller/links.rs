@@ -11,7 +11,7 @@ use engine::ids::{LeaderEpoch, TopicId, TopicPartition};
 use super::changes::Changes;
 use super::placement::Position;
 use super::topics::{self, distinct};
-use super::{AlteredMirrors, Controller, MorePartitions, NewTopic, Refusal, Why};
+use super::{AlteredMirrors, Controller, MorePartitions, NewTopic, Refusal, RefusalKind};
 use crate::cluster::features::LINK_VERSION;
 use crate::cluster::links::{Link, LinkRecord, Mirror, MirrorState, Note};
 use crate::cluster::names::{check_topic_name, is_internal};
@@ -98,19 +98,19 @@ impl LinkChange {
             "Links need {LINK_VERSION} 1. When all nodes run this release: ringbolt cluster upgrade \
              --feature {LINK_VERSION}"
         );
-        Err(Refusal::new(Why::FeatureUnsupported, message))
+        Err(Refusal::new(RefusalKind::FeatureUnsupported, message))
     }
 }
 
 fn invalid(message: impl Into<String>) -> Refusal {
-    Refusal::new(Why::RequestInvalid, message)
+    Refusal::new(RefusalKind::RequestInvalid, message)
 }
 
 /// Why a client may not add partitions to this topic, if it is a mirror.
 pub(super) fn refuse_partitions(cluster: &Cluster, topic: &str) -> Option<Refusal> {
     let link = &cluster.links().read_only(cluster.topic(topic)?.id)?.link;
     let message = format!("{topic} is a mirror of the link {link}: add partitions at its source.");
-    Some(Refusal::new(Why::PartitionsInvalid, message))
+    Some(Refusal::new(RefusalKind::PartitionsInvalid, message))
 }
 
 pub(super) fn alter(
@@ -183,7 +183,7 @@ fn check_new(cluster: &Cluster, name: &str, link: &Link) -> Result<(), Refusal> 
     }
     if cluster.links().iter().count() >= LINKS_MAX {
         return Err(Refusal::new(
-            Why::LimitReached,
+            RefusalKind::LimitReached,
             format!("There are {LINKS_MAX} links already."),
         ));
     }
@@ -195,7 +195,7 @@ fn check_new(cluster: &Cluster, name: &str, link: &Link) -> Result<(), Refusal> 
 
 fn check_settings(link: &Link) -> Result<(), Refusal> {
     for pattern in [&link.topics, &link.excluded_topics, &link.groups] {
-        Pattern::new(pattern).map_err(|why| Refusal::new(Why::ConfigInvalid, why))?;
+        Pattern::new(pattern).map_err(|why| Refusal::new(RefusalKind::ConfigInvalid, why))?;
     }
     let why = if link.source.is_empty() || link.bootstrap.is_empty() {
         "A link needs the source's cluster id and bootstrap.servers.".into()
@@ -210,7 +210,7 @@ fn check_settings(link: &Link) -> Result<(), Refusal> {
     } else {
         return Ok(());
     };
-    Err(Refusal::new(Why::ConfigInvalid, why))
+    Err(Refusal::new(RefusalKind::ConfigInvalid, why))
 }
 
 fn updated(before: &Link, mut after: Link) -> Result<Link, Refusal> {
@@ -338,7 +338,10 @@ fn transit(
     let Transition { topic, to, mut reason, version, accepts_gaps } = transition;
     let (topic, mirror) = find(cluster, name, &topic)?;
     if version.is_some_and(|version| version != mirror.version) {
-        return Err(Refusal::new(Why::InvalidUpdateVersion, "Its state has changed meanwhile."));
+        return Err(Refusal::new(
+            RefusalKind::InvalidUpdateVersion,
+            "Its state has changed meanwhile.",
+        ));
     }
     let accepts_gaps = accepts_gaps || mirror.accepts_gaps;
     let ends_first_copy = mirror.is_in_first_copy() && version.is_some();
@@ -383,7 +386,7 @@ fn raise(
     let mut changes = Changes::new(seen);
     for (id, above) in partitions {
         let exhausted =
-            || Refusal::new(Why::LimitReached, "The source's leader epoch is too high.");
+            || Refusal::new(RefusalKind::LimitReached, "The source's leader epoch is too high.");
         let epoch = above.next_generation().ok_or_else(exhausted)?;
         if seen.hard.links().read_only(id.topic).is_some()
             && let Some(before) = changes.partition(id).filter(|it| it.leader_epoch < epoch)

@@ -12,7 +12,7 @@ use engine::env::sim::random::mix;
 use engine::ids::BrokerId;
 use engine::mutants::is_active;
 
-use super::{Mutant, Refusal, Rules, Why};
+use super::{Mutant, Refusal, RefusalKind, Rules};
 use crate::cluster::{Cluster, Partition, Replicas, Topic};
 
 /// After so many rounds the rotation skips one shard. Topics that are created in pairs would else keep to half of them.
@@ -69,7 +69,7 @@ pub(super) fn place(
     let refuse = |reason: &str| {
         let message =
             format!("Unable to replicate the partition {replication_factor} time(s): {reason}");
-        Err(Refusal::new(Why::ReplicationFactorInvalid, message))
+        Err(Refusal::new(RefusalKind::ReplicationFactorInvalid, message))
     };
     if !cluster.brokers().any(|broker| broker.is_active()) {
         return refuse("All brokers are currently fenced.");
@@ -335,7 +335,7 @@ mod tests {
             }
         }
         let refused = place(&cluster, 1, 6, from(0)).unwrap_err();
-        assert_eq!(refused.why, Why::ReplicationFactorInvalid);
+        assert_eq!(refused.why, RefusalKind::ReplicationFactorInvalid);
     }
 
     #[test]
@@ -363,13 +363,13 @@ mod tests {
             assert!(chosen(seed, 4).all(|all| all == [0, 1, 2, 3]));
         }
         let refused = place(&cluster, 1, 5, from(0)).unwrap_err();
-        assert_eq!(refused.why, Why::ReplicationFactorInvalid);
+        assert_eq!(refused.why, RefusalKind::ReplicationFactorInvalid);
         assert!(refused.message.ends_with("only 4 broker(s) are registered."));
     }
 
     #[test]
     fn nobody_can_keep_anything_where_there_is_no_broker() {
         let refused = place(&cluster(&[]), 1, 1, from(0)).unwrap_err();
-        assert_eq!(refused.why, Why::ReplicationFactorInvalid);
+        assert_eq!(refused.why, RefusalKind::ReplicationFactorInvalid);
     }
 }

@@ -9,7 +9,7 @@ use engine::mutants::is_active;
 use super::change::{Candidates, Election, Target};
 use super::changes::Changes;
 use super::topics::check_assignment;
-use super::{Controller, Mutant, Reassignment, Refusal, Rules, Why};
+use super::{Controller, Mutant, Reassignment, Refusal, RefusalKind, Rules};
 use crate::cluster::{Partition, Record};
 use crate::machine::Observed;
 
@@ -44,21 +44,21 @@ fn alter_one(
     let (name, partition) = (&wanted.topic, wanted.partition);
     let Some(topic) = seen.hard.topic(name) else {
         let message = format!("Unable to find a topic named {name}.");
-        return Err(Refusal::new(Why::UnknownTopic, message));
+        return Err(Refusal::new(RefusalKind::UnknownTopic, message));
     };
     let id = TopicPartition { topic: topic.id, partition };
     let Some(before) = changes.partition(id) else {
         let message = format!("Unable to find partition {name}:{partition}.");
-        return Err(Refusal::new(Why::UnknownTopic, message));
+        return Err(Refusal::new(RefusalKind::UnknownTopic, message));
     };
     // One decision raises an epoch by one.
     if topic.partition(partition) != Some(before) {
         let message = format!("The request changes {name}:{partition} more than once.");
-        return Err(Refusal::new(Why::RequestInvalid, message));
+        return Err(Refusal::new(RefusalKind::RequestInvalid, message));
     }
     if before.epoch.0 >= EPOCH_MAX && wanted.replicas.is_some() {
         let message = format!("{name}:{partition} has changed too often to be reassigned.");
-        return Err(Refusal::new(Why::LimitReached, message));
+        return Err(Refusal::new(RefusalKind::LimitReached, message));
     }
     let rules = Rules::of(topic, seen.hard, seen.config);
     let target = Target::of(before, Election::by(&rules));
@@ -71,7 +71,7 @@ fn alter_one(
             if changes.count() >= seen.config.request_partitions_max {
                 let most = seen.config.request_partitions_max;
                 let message = format!("One request may reassign at most {most} partitions.");
-                return Err(Refusal::new(Why::LimitReached, message));
+                return Err(Refusal::new(RefusalKind::LimitReached, message));
             }
             towards(target, before, replicas)
         }
@@ -90,7 +90,7 @@ fn alter_one(
                  partition has no leader. Start one of its replicas, elect an unclean leader, or \
                  unregister broker {deleted} if it is gone for good."
             );
-            return Err(Refusal::new(Why::AssignmentInvalid, message));
+            return Err(Refusal::new(RefusalKind::AssignmentInvalid, message));
         }
         changes.put(id, after);
     }
@@ -105,7 +105,7 @@ fn check_factor(before: &Partition, replicas: &[BrokerId]) -> Result<(), Refusal
         return Ok(());
     }
     let message = format!("The replication factor is changed from {stay} to {}", replicas.len());
-    Err(Refusal::new(Why::ReplicationFactorInvalid, message))
+    Err(Refusal::new(RefusalKind::ReplicationFactorInvalid, message))
 }
 
 /// Reassigns to `replicas`, starting from the partition's replicas before any reassignment.
@@ -135,7 +135,7 @@ fn back(
 ) -> Result<Target, Refusal> {
     if !before.is_reassigning() {
         let message = "No partition reassignment is in progress.";
-        return Err(Refusal::new(Why::NoReassignmentInProgress, message));
+        return Err(Refusal::new(RefusalKind::NoReassignmentInProgress, message));
     }
     let stays = |one: &BrokerId| !before.adding.contains(one);
     let replicas: Vec<BrokerId> = before.replicas.iter().copied().filter(stays).collect();
@@ -150,7 +150,7 @@ fn back(
             "Unable to revert partition assignment for {name}:{partition} because it would \
              require an unclean leader election."
         );
-        return Err(Refusal::new(Why::AssignmentInvalid, message));
+        return Err(Refusal::new(RefusalKind::AssignmentInvalid, message));
     }
     Ok(Target { replicas, adding: Vec::new(), removing: Vec::new(), ..target })
 }

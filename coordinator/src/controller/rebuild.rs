@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use engine::ids::{BrokerEpoch, BrokerId, ProducerId};
 
-use super::{EPOCH_LEAP_MIN, Refusal, Registration, Why, relocation};
+use super::{EPOCH_LEAP_MIN, Refusal, RefusalKind, Registration, relocation};
 use crate::cluster::features::{FeatureRange, STARTED_UNCLEAN};
 use crate::cluster::{Broker, Cluster, PARTITION_EPOCH_LEAP, Partition, Record};
 
@@ -69,7 +69,7 @@ pub(super) fn admit(known: &Broker, registration: &mut Registration) -> Result<(
         || registration.previous.as_ref().is_some_and(|it| it.contains(&registration.incarnation));
     if is_first && has_run_before {
         let message = "the quorum was rebuilt while this broker ran: start it again";
-        return Err(Refusal::new(Why::RegistrationInvalid, message));
+        return Err(Refusal::new(RefusalKind::RegistrationInvalid, message));
     }
     if is_first || is_same_run && known.features.contains_key(STARTED_UNCLEAN) {
         registration.features.insert(STARTED_UNCLEAN.into(), FeatureRange::OFF);

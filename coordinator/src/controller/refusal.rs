@@ -5,14 +5,14 @@
 #[error("{message}")]
 pub struct Refusal {
     /// The kind, by which programs act.
-    pub why: Why,
+    pub why: RefusalKind,
     /// The sentence, for people; in Kafka's words where Kafka has some.
     pub message: String,
 }
 
 /// Kinds of refusals. `net` gives each its Kafka error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Why {
+pub enum RefusalKind {
     /// A topic of this name exists.
     TopicExists,
     /// No topic has this name, or no such partition.
@@ -80,7 +80,7 @@ pub enum Why {
 }
 
 impl Refusal {
-    pub(crate) fn new(why: Why, message: impl Into<String>) -> Refusal {
+    pub(crate) fn new(why: RefusalKind, message: impl Into<String>) -> Refusal {
         Refusal { why, message: message.into() }
     }
 }

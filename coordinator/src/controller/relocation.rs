@@ -7,7 +7,7 @@
 use engine::ids::BrokerEpoch;
 use engine::mutants::is_active;
 
-use super::{Controller, HealingMutant, Refusal, Registration, Soft, Why, features};
+use super::{Controller, HealingMutant, Refusal, RefusalKind, Registration, Soft, features};
 use crate::cluster::features::{GROUP_SETTINGS, HAS_BUCKET, HAS_MOVED};
 use crate::cluster::tiers::{READ_ONLY, TierMutant, is_tiered};
 use crate::cluster::{Broker, Cluster, DirectoryId, Record, broker_settings};
@@ -71,7 +71,7 @@ pub(super) fn check(
          heartbeat or its session has ended.",
         unheard.id
     );
-    Err(Refusal::new(Why::DuplicateBroker, message))
+    Err(Refusal::new(RefusalKind::DuplicateBroker, message))
 }
 
 /// The epoch of a new session. If it is the first of a cluster in a new place, this also protects the bucket.

@@ -10,7 +10,7 @@ use engine::mutants::is_active;
 
 use super::placement::Position;
 use super::topics::{self, unknown_topic};
-use super::{Controller, NewTopic, Refusal, TopicRef, Why};
+use super::{Controller, NewTopic, Refusal, RefusalKind, TopicRef};
 use crate::cluster::features::{COMPACTS_BY_DEFAULT, HAS_BUCKET, TIER_VERSION};
 use crate::cluster::names::is_internal;
 use crate::cluster::tiers::{REMOTE_STORAGE, Tier, TierMutant, TierRecord, is_on, is_tiered};
@@ -76,7 +76,7 @@ impl TierChange {
             "Tiered storage needs {TIER_VERSION} 1. When all nodes run this release: ringbolt cluster \
              upgrade --feature {TIER_VERSION}"
         );
-        Err(Refusal::new(Why::FeatureUnsupported, message))
+        Err(Refusal::new(RefusalKind::FeatureUnsupported, message))
     }
 }
 
@@ -88,7 +88,8 @@ pub(super) fn alter(
 ) -> Result<(), Refusal> {
     TierChange::check_enabled(seen.hard)?;
     let is_unfenced = is_active(TierMutant::CommitsUnfenced);
-    let stale = || Refusal::new(Why::InvalidUpdateVersion, "The tier has changed meanwhile.");
+    let stale =
+        || Refusal::new(RefusalKind::InvalidUpdateVersion, "The tier has changed meanwhile.");
     let record = match change {
         TierChange::Commit { id, leader_epoch, previous, tier } => {
             let before = entry(seen.hard, id, Some(leader_epoch).filter(|_| !is_unfenced))?;
@@ -134,7 +135,7 @@ fn entry(
     let topic = cluster.topic_by_id(id.topic).filter(|topic| is_tiered(&topic.overrides));
     let partition = topic.and_then(|it| it.partition(id.partition)).ok_or_else(unknown_topic)?;
     if leader_epoch.is_some_and(|epoch| epoch != partition.leader_epoch) {
-        return Err(Refusal::new(Why::FencedLeaderEpoch, "The leader epoch is over."));
+        return Err(Refusal::new(RefusalKind::FencedLeaderEpoch, "The leader epoch is over."));
     }
     Ok(cluster.tiers().get(id).map(|tier| &**tier))
 }
@@ -150,13 +151,13 @@ fn restore(
     let next =
         |tier: &Arc<Tier>| tier.epochs.last().map_or(LeaderEpoch(0), |it| it.0).next_generation();
     let epochs: Option<Vec<_>> = tiers.iter().map(next).collect();
-    let epochs =
-        epochs.ok_or_else(|| Refusal::new(Why::LimitReached, "A leader epoch is too high."))?;
+    let epochs = epochs
+        .ok_or_else(|| Refusal::new(RefusalKind::LimitReached, "A leader epoch is too high."))?;
     let created = topics::create(seen, position, vec![topic], false, &mut Vec::new()).pop();
     let topic = Arc::unwrap_or_clone(created.expect("one was asked for").1?.topic);
     if topic.partitions.len() != tiers.len() || !is_tiered(&topic.overrides) {
         let message = format!("A restore needs {REMOTE_STORAGE}, and a tier for each partition.");
-        return Err(Refusal::new(Why::RequestInvalid, message));
+        return Err(Refusal::new(RefusalKind::RequestInvalid, message));
     }
     let ids =
         topic.partitions().map(|(partition, _)| TopicPartition { topic: topic.id, partition });
@@ -181,7 +182,7 @@ pub(super) fn check_settings(
     before: &Overrides,
     after: &Overrides,
 ) -> Result<(), Refusal> {
-    let invalid = |message: String| Err(Refusal::new(Why::ConfigInvalid, message));
+    let invalid = |message: String| Err(Refusal::new(RefusalKind::ConfigInvalid, message));
     if !is_tiered(after) {
         if is_tiered(before) && !is_on(after, DELETE_ON_DISABLE) {
             return invalid(format!(
@@ -241,7 +242,7 @@ pub(super) fn check_defaults(
         "{} is tiered, and cannot be compacted. Set {POLICY}=delete for it first.",
         topic.name
     );
-    Err(Refusal::new(Why::ConfigInvalid, message))
+    Err(Refusal::new(RefusalKind::ConfigInvalid, message))
 }
 
 /// Whether a topic asks for compaction on any broker, with these settings for all of them.

@@ -9,8 +9,8 @@ use engine::ids::{BrokerId, PartitionIndex, TopicId};
 use super::placement::Position;
 use super::random::Random;
 use super::{
-    Controller, CreatedTopic, Defaults, Deletion, MorePartitions, NewTopic, Refusal, Rules,
-    TopicRef, Why, configs, links, placement,
+    Controller, CreatedTopic, Defaults, Deletion, MorePartitions, NewTopic, Refusal, RefusalKind,
+    Rules, TopicRef, configs, links, placement,
 };
 use crate::cluster::names::{check_topic_name, is_internal};
 use crate::cluster::{Cluster, Overrides, Partition, Record, Topic, unify};
@@ -52,7 +52,7 @@ impl<'a> Taking<'a> {
         let (cluster, config) = (self.seen.hard, self.seen.config);
         let limit = |what: &str, max: usize| {
             let message = format!("This would exceed the limit of {max} {what}.");
-            Err(Refusal::new(Why::LimitReached, message))
+            Err(Refusal::new(RefusalKind::LimitReached, message))
         };
         if self.tried + partitions > config.request_partitions_max {
             limit("partitions created by one request", config.request_partitions_max)
@@ -94,7 +94,7 @@ pub(super) fn distinct<T, K: Ord + Clone>(
 }
 
 fn duplicate_name() -> Refusal {
-    Refusal::new(Why::RequestInvalid, "Duplicate topic name.")
+    Refusal::new(RefusalKind::RequestInvalid, "Duplicate topic name.")
 }
 
 pub(super) fn create(
@@ -133,18 +133,19 @@ fn create_one(
     let seen = taking.seen;
     if new.name == METADATA_TOPIC {
         let message = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
-        return Err(Refusal::new(Why::RequestInvalid, message));
+        return Err(Refusal::new(RefusalKind::RequestInvalid, message));
     }
-    check_topic_name(&new.name).map_err(|message| Refusal::new(Why::TopicNameInvalid, message))?;
+    check_topic_name(&new.name)
+        .map_err(|message| Refusal::new(RefusalKind::TopicNameInvalid, message))?;
     if seen.hard.topic(&new.name).is_some() {
         let message = format!("Topic '{}' already exists.", new.name);
-        return Err(Refusal::new(Why::TopicExists, message));
+        return Err(Refusal::new(RefusalKind::TopicExists, message));
     }
     let unified = unify(&new.name);
     if let Some(internal) = unified.as_ref().filter(|it| is_internal(it) && **it != new.name) {
         // The internal topic is made when it is first needed, and could not be made then.
         let message = format!("Topic '{}' collides with internal topic: {internal}", new.name);
-        return Err(Refusal::new(Why::TopicNameInvalid, message));
+        return Err(Refusal::new(RefusalKind::TopicNameInvalid, message));
     }
     // No broker creates Kafka's topic of share groups, so a client must not get the reserve for it.
     taking.is_internal = is_internal(&new.name) && new.name != "__share_group_state";
@@ -152,7 +153,7 @@ fn create_one(
     let with_new = || unified.as_ref().and_then(|unified| taking.unified.get(unified));
     if let Some(other) = with_existing.or_else(|| with_new().map(String::as_str)) {
         let message = format!("Topic '{}' collides with existing topic: {other}", new.name);
-        return Err(Refusal::new(Why::TopicNameInvalid, message));
+        return Err(Refusal::new(RefusalKind::TopicNameInvalid, message));
     }
     taking.settings.check(new.overrides.iter().filter_map(|(_, value)| value.as_ref()))?;
     let overrides = configs::of_new_topic(seen, &new.overrides)?;
@@ -195,13 +196,13 @@ fn place_new(
     }
     if new.replication_factor < -1 || new.replication_factor == 0 {
         return Err(Refusal::new(
-            Why::ReplicationFactorInvalid,
+            RefusalKind::ReplicationFactorInvalid,
             "Replication factor must be larger than 0, or -1 to use the default value.",
         ));
     }
     if new.partitions < -1 || new.partitions == 0 {
         return Err(Refusal::new(
-            Why::PartitionsInvalid,
+            RefusalKind::PartitionsInvalid,
             "Number of partitions was set to an invalid non-positive value.",
         ));
     }
@@ -254,7 +255,7 @@ fn place_as_asked(taking: &mut Taking<'_>, new: &NewTopic) -> Result<Vec<Partiti
             let message = format!(
                 "A manual partition assignment was specified, but {what} was not set to -1."
             );
-            return Err(Refusal::new(Why::RequestInvalid, message));
+            return Err(Refusal::new(RefusalKind::RequestInvalid, message));
         }
     }
     taking.check(1, new.assignments.len())?;
@@ -265,7 +266,7 @@ fn place_as_asked(taking: &mut Taking<'_>, new: &NewTopic) -> Result<Vec<Partiti
         if by_index.contains_key(&index) {
             let message =
                 format!("Found multiple manual partition assignments for partition {index}");
-            return Err(Refusal::new(Why::AssignmentInvalid, message));
+            return Err(Refusal::new(RefusalKind::AssignmentInvalid, message));
         }
         check_assignment(taking.seen.hard, &assignment.replicas, width)?;
         width = Some(assignment.replicas.len());
@@ -273,7 +274,7 @@ fn place_as_asked(taking: &mut Taking<'_>, new: &NewTopic) -> Result<Vec<Partiti
     }
     if !by_index.keys().copied().eq((0..).map(PartitionIndex).take(by_index.len())) {
         return Err(Refusal::new(
-            Why::AssignmentInvalid,
+            RefusalKind::AssignmentInvalid,
             "partitions should be a consecutive 0-based integer sequence",
         ));
     }
@@ -291,7 +292,7 @@ fn as_assigned(
             "All brokers specified in the manual partition assignment for partition {index} are \
              fenced or in controlled shutdown."
         );
-        Refusal::new(Why::AssignmentInvalid, message)
+        Refusal::new(RefusalKind::AssignmentInvalid, message)
     })
 }
 
@@ -303,7 +304,7 @@ pub(super) fn check_assignment(
 ) -> Result<(), Refusal> {
     let refuse = |message: String| {
         let message = format!("The manual partition assignment includes {message}");
-        Err(Refusal::new(Why::AssignmentInvalid, message))
+        Err(Refusal::new(RefusalKind::AssignmentInvalid, message))
     };
     if replicas.is_empty() {
         return refuse("an empty replica list.".into());
@@ -364,7 +365,7 @@ fn widen_one(taking: &mut Taking<'_>, wanted: &MorePartitions) -> Result<Record,
             "The number of partitions of {} cannot be changed: it decides where each key goes.",
             topic.name
         );
-        return Err(Refusal::new(Why::PartitionsInvalid, message));
+        return Err(Refusal::new(RefusalKind::PartitionsInvalid, message));
     }
     let present = topic.partitions.len();
     let count = usize::try_from(wanted.count).unwrap_or(0);
@@ -377,7 +378,7 @@ fn widen_one(taking: &mut Taking<'_>, wanted: &MorePartitions) -> Result<Record,
                 wanted.name, wanted.count
             )
         };
-        return Err(Refusal::new(Why::PartitionsInvalid, message));
+        return Err(Refusal::new(RefusalKind::PartitionsInvalid, message));
     }
     let additional = count - present;
     if let Some(assignments) = &wanted.assignments
@@ -388,7 +389,7 @@ fn widen_one(taking: &mut Taking<'_>, wanted: &MorePartitions) -> Result<Record,
              were specified.",
             assignments.len()
         );
-        return Err(Refusal::new(Why::AssignmentInvalid, message));
+        return Err(Refusal::new(RefusalKind::AssignmentInvalid, message));
     }
     taking.check(0, additional)?;
     let width = topic.replication_factor();
@@ -416,7 +417,7 @@ fn index_of(at: usize) -> PartitionIndex {
 }
 
 pub(super) fn unknown_topic() -> Refusal {
-    Refusal::new(Why::UnknownTopic, "This server does not host this topic-partition.")
+    Refusal::new(RefusalKind::UnknownTopic, "This server does not host this topic-partition.")
 }
 
 pub(super) fn delete(
@@ -482,9 +483,9 @@ fn check_deletion<'a>(
     twice: bool,
     deletions: usize,
 ) -> Result<&'a Arc<Topic>, Refusal> {
-    let invalid = |message: &str| Err(Refusal::new(Why::RequestInvalid, message));
+    let invalid = |message: &str| Err(Refusal::new(RefusalKind::RequestInvalid, message));
     if !seen.config.delete_topics {
-        return Err(Refusal::new(Why::DeletionDisabled, "Topic deletion is disabled."));
+        return Err(Refusal::new(RefusalKind::DeletionDisabled, "Topic deletion is disabled."));
     }
     match (&topic.name, topic.id) {
         (None, None) => return invalid("Neither topic name nor id were specified."),
@@ -495,9 +496,10 @@ fn check_deletion<'a>(
     }
     let Some(found) = found else {
         return Err(match topic.id {
-            Some(_) => {
-                Refusal::new(Why::UnknownTopicId, "This server does not host this topic ID.")
-            }
+            Some(_) => Refusal::new(
+                RefusalKind::UnknownTopicId,
+                "This server does not host this topic ID.",
+            ),
             None => unknown_topic(),
         });
     };
@@ -511,7 +513,7 @@ fn check_deletion<'a>(
     let most = seen.config.deleted_topics_max;
     if deletions >= most {
         let message = format!("The files of {most} deleted topics are still being removed.");
-        return Err(Refusal::new(Why::LimitReached, message));
+        return Err(Refusal::new(RefusalKind::LimitReached, message));
     }
     Ok(found)
 }

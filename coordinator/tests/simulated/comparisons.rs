@@ -6,7 +6,7 @@ use coordinator::cluster::features::{FeatureRange, REPORTS_LOGS, STARTED_UNCLEAN
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::config::Config;
 use coordinator::controller::{
-    Change, ElectionKind, LogEnd, LogReport, Registration, Reply, Report, Request, Why,
+    Change, ElectionKind, LogEnd, LogReport, RefusalKind, Registration, Reply, Report, Request,
 };
 use engine::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 
@@ -51,7 +51,7 @@ fn report(c: &mut Alone, broker: i32, end: u64) -> Option<i32> {
     c.partition("t", 0).leader.map(|leader| leader.0)
 }
 
-fn elect_unclean(c: &mut Alone) -> Result<i32, Why> {
+fn elect_unclean(c: &mut Alone) -> Result<i32, RefusalKind> {
     let request = Request::ElectLeaders { kind: ElectionKind::Unclean, partitions: None };
     let Reply::ElectedLeaders(mut elected) = c.ask(request) else { panic!() };
     elected.remove(0).2.map(|()| c.partition("t", 0).leader.unwrap().0).map_err(|it| it.why)
@@ -94,7 +94,7 @@ fn an_unclean_election_waits_for_each_running_replica_and_leaps_the_epoch() {
     c.beat(3);
     let before = c.partition("t", 0).leader_epoch;
     assert_eq!(report(&mut c, 2, 5), None);
-    assert_eq!(elect_unclean(&mut c), Err(Why::EligibleLeadersNotAvailable));
+    assert_eq!(elect_unclean(&mut c), Err(RefusalKind::EligibleLeadersNotAvailable));
     assert_eq!(report(&mut c, 3, 9), None);
     assert_eq!(elect_unclean(&mut c), Ok(3));
     assert!(c.partition("t", 0).leader_epoch.has_leapt_since(before));

@@ -8,8 +8,8 @@ use alone::*;
 use coordinator::cluster::{ClusterId, broker_settings};
 use coordinator::config::Config;
 use coordinator::controller::{
-    Assignment, Change, ConfigChange, Edit, MorePartitions, NewTopic, Reassignment, Refusal, Reply,
-    Request, Rules, TopicRef, Why,
+    Assignment, Change, ConfigChange, Edit, MorePartitions, NewTopic, Reassignment, Refusal,
+    RefusalKind, Reply, Request, Rules, TopicRef,
 };
 use coordinator::image::Image;
 use coordinator::image::delta::Delta;
@@ -60,34 +60,37 @@ fn what_cannot_be_made_is_refused_for_its_own_reason() {
     let mut c = Alone::with_brokers(2);
     assert_eq!(c.create_one(topic("t", 1, 1)), None);
     for (refused, why) in [
-        (topic("t", 1, 1), Why::TopicExists),
-        (topic("", 1, 1), Why::TopicNameInvalid),
-        (topic("a b", 1, 1), Why::TopicNameInvalid),
-        (topic("__cluster_metadata", 1, 1), Why::RequestInvalid),
-        (topic("x", 0, 1), Why::PartitionsInvalid),
-        (topic("x", -2, 1), Why::PartitionsInvalid),
-        (topic("x", 1, 0), Why::ReplicationFactorInvalid),
-        (topic("x", 1, -2), Why::ReplicationFactorInvalid),
-        (topic("x", 1, 3), Why::ReplicationFactorInvalid),
-        (topic("x", 10_001, 1), Why::LimitReached),
-        (topic("x", i32::MAX, 1), Why::LimitReached),
-        (NewTopic { partitions: 1, ..assigned("x", &[(0, &[1])]) }, Why::RequestInvalid),
-        (NewTopic { replication_factor: 1, ..assigned("x", &[(0, &[1])]) }, Why::RequestInvalid),
-        (assigned("x", &[(0, &[])]), Why::AssignmentInvalid),
-        (assigned("x", &[(0, &[3])]), Why::AssignmentInvalid),
-        (assigned("x", &[(0, &[1, 1])]), Why::AssignmentInvalid),
-        (assigned("x", &[(0, &[1]), (0, &[2])]), Why::AssignmentInvalid),
-        (assigned("x", &[(0, &[1]), (2, &[2])]), Why::AssignmentInvalid),
-        (assigned("x", &[(1, &[1])]), Why::AssignmentInvalid),
-        (assigned("x", &[(-1, &[1])]), Why::AssignmentInvalid),
-        (assigned("x", &[(0, &[1]), (1, &[1, 2])]), Why::AssignmentInvalid),
+        (topic("t", 1, 1), RefusalKind::TopicExists),
+        (topic("", 1, 1), RefusalKind::TopicNameInvalid),
+        (topic("a b", 1, 1), RefusalKind::TopicNameInvalid),
+        (topic("__cluster_metadata", 1, 1), RefusalKind::RequestInvalid),
+        (topic("x", 0, 1), RefusalKind::PartitionsInvalid),
+        (topic("x", -2, 1), RefusalKind::PartitionsInvalid),
+        (topic("x", 1, 0), RefusalKind::ReplicationFactorInvalid),
+        (topic("x", 1, -2), RefusalKind::ReplicationFactorInvalid),
+        (topic("x", 1, 3), RefusalKind::ReplicationFactorInvalid),
+        (topic("x", 10_001, 1), RefusalKind::LimitReached),
+        (topic("x", i32::MAX, 1), RefusalKind::LimitReached),
+        (NewTopic { partitions: 1, ..assigned("x", &[(0, &[1])]) }, RefusalKind::RequestInvalid),
+        (
+            NewTopic { replication_factor: 1, ..assigned("x", &[(0, &[1])]) },
+            RefusalKind::RequestInvalid,
+        ),
+        (assigned("x", &[(0, &[])]), RefusalKind::AssignmentInvalid),
+        (assigned("x", &[(0, &[3])]), RefusalKind::AssignmentInvalid),
+        (assigned("x", &[(0, &[1, 1])]), RefusalKind::AssignmentInvalid),
+        (assigned("x", &[(0, &[1]), (0, &[2])]), RefusalKind::AssignmentInvalid),
+        (assigned("x", &[(0, &[1]), (2, &[2])]), RefusalKind::AssignmentInvalid),
+        (assigned("x", &[(1, &[1])]), RefusalKind::AssignmentInvalid),
+        (assigned("x", &[(-1, &[1])]), RefusalKind::AssignmentInvalid),
+        (assigned("x", &[(0, &[1]), (1, &[1, 2])]), RefusalKind::AssignmentInvalid),
         (
             NewTopic { overrides: vec![("retention.ms".into(), None)], ..topic("x", 1, 1) },
-            Why::ConfigInvalid,
+            RefusalKind::ConfigInvalid,
         ),
         (
             NewTopic { overrides: vec![("a".into(), Some("b".into()))], ..topic("x", 1, 1) },
-            Why::ConfigInvalid,
+            RefusalKind::ConfigInvalid,
         ),
     ] {
         let before = c.log.len();
@@ -107,7 +110,7 @@ fn a_broker_that_is_down_is_given_replicas_where_the_others_are_too_few() {
     c.pass(Duration::from_secs(3), &[1, 3]);
     assert!(c.cluster.broker(BrokerId(2)).unwrap().fenced);
     let made = c.create(vec![topic("three", 6, 3), topic("two", 6, 2), topic("four", 1, 4)]);
-    assert_eq!(made[2].1.as_ref().unwrap_err().why, Why::ReplicationFactorInvalid);
+    assert_eq!(made[2].1.as_ref().unwrap_err().why, RefusalKind::ReplicationFactorInvalid);
     assert_eq!(c.widen(more("before", 4)), None);
     for (name, first) in [("three", 0), ("before", 2)] {
         for partition in c.cluster.topic(name).unwrap().partitions.iter().skip(first) {
@@ -121,7 +124,7 @@ fn a_broker_that_is_down_is_given_replicas_where_the_others_are_too_few() {
         assert!(!partition.replicas.contains(&BrokerId(2)), "two others are enough");
     }
     c.pass(Duration::from_secs(3), &[]);
-    assert_eq!(c.create_one(topic("x", 1, 1)), Some(Why::ReplicationFactorInvalid));
+    assert_eq!(c.create_one(topic("x", 1, 1)), Some(RefusalKind::ReplicationFactorInvalid));
 }
 
 #[test]
@@ -129,7 +132,7 @@ fn topics_in_which_machines_remember_are_not_widened() {
     let mut c = Alone::with_brokers(1);
     for name in ["__consumer_offsets", "__transaction_state", "__share_group_state"] {
         assert_eq!(c.create_one(topic(name, 2, 1)), None);
-        assert_eq!(c.widen(more(name, 3)), Some(Why::PartitionsInvalid), "{name}");
+        assert_eq!(c.widen(more(name, 3)), Some(RefusalKind::PartitionsInvalid), "{name}");
     }
     assert_eq!(c.create_one(topic("__other", 2, 1)), None);
     assert_eq!(c.widen(more("__other", 3)), None);
@@ -141,7 +144,7 @@ fn the_log_of_transactions_is_not_deleted() {
     assert_eq!(c.create_one(topic("__transaction_state", 2, 1)), None);
     let id = c.cluster.topic("__transaction_state").map(|it| it.id);
     for topic in [by_name("__transaction_state"), TopicRef { name: None, id }] {
-        assert_eq!(c.delete(vec![topic]), [Some(Why::RequestInvalid)]);
+        assert_eq!(c.delete(vec![topic]), [Some(RefusalKind::RequestInvalid)]);
     }
 }
 
@@ -149,11 +152,15 @@ fn the_log_of_transactions_is_not_deleted() {
 fn names_that_metrics_cannot_tell_apart_collide() {
     let mut c = Alone::with_brokers(1);
     assert_eq!(c.create_one(topic("a.b_c", 1, 1)), None);
-    assert_eq!(c.create_one(topic("a_b.c", 1, 1)), Some(Why::TopicNameInvalid));
+    assert_eq!(c.create_one(topic("a_b.c", 1, 1)), Some(RefusalKind::TopicNameInvalid));
     assert_eq!(c.create_one(topic("a-b-c", 1, 1)), None);
     let made = c.create(vec![topic("x.y", 1, 1), topic("x_y", 1, 1)]);
     assert!(made[0].1.is_ok());
-    assert_eq!(made[1].1.as_ref().unwrap_err().why, Why::TopicNameInvalid, "in one request, too");
+    assert_eq!(
+        made[1].1.as_ref().unwrap_err().why,
+        RefusalKind::TopicNameInvalid,
+        "in one request, too"
+    );
     assert_eq!(c.delete(vec![by_name("a.b_c")]), [None]);
     assert_eq!(c.create_one(topic("a_b.c", 1, 1)), None, "free again");
 }
@@ -164,7 +171,7 @@ fn a_name_mentioned_twice_is_refused_once_and_the_others_go_on() {
     let made = c.create(vec![topic("a", 1, 1), topic("b", 1, 1), topic("a", 2, 1)]);
     let why: Vec<_> = made.iter().map(|(name, r)| (name.as_str(), r.is_ok())).collect();
     assert_eq!(why, [("a", false), ("b", true)]);
-    assert_eq!(made[0].1.as_ref().unwrap_err().why, Why::RequestInvalid);
+    assert_eq!(made[0].1.as_ref().unwrap_err().why, RefusalKind::RequestInvalid);
 }
 
 #[test]
@@ -195,13 +202,20 @@ fn limits_count_what_the_same_request_makes() {
     let made = c.create(vec![topic("a", 4, 1), topic("b", 3, 1), topic("c", 2, 1)]);
     let ok: Vec<bool> = made.iter().map(|(_, made)| made.is_ok()).collect();
     assert_eq!(ok, [true, false, true], "6 partitions in one request, not 7");
-    assert_eq!(c.create_one(topic("d", 5, 1)), Some(Why::LimitReached), "10 in all, not 11");
+    assert_eq!(
+        c.create_one(topic("d", 5, 1)),
+        Some(RefusalKind::LimitReached),
+        "10 in all, not 11"
+    );
     assert_eq!(c.create_one(topic("d", 1, 1)), None);
-    assert_eq!(c.create_one(topic("e", 1, 1)), Some(Why::LimitReached), "3 topics, not 4");
+    assert_eq!(c.create_one(topic("e", 1, 1)), Some(RefusalKind::LimitReached), "3 topics, not 4");
     assert_eq!(c.widen(more("d", 4)), None);
-    assert_eq!(c.widen(more("d", 5)), Some(Why::LimitReached));
+    assert_eq!(c.widen(more("d", 5)), Some(RefusalKind::LimitReached));
     // Nothing that clients create keeps groups and transactions from getting their topics.
-    assert_eq!(c.create_one(topic("__consumer.offsets", 1, 1)), Some(Why::TopicNameInvalid));
+    assert_eq!(
+        c.create_one(topic("__consumer.offsets", 1, 1)),
+        Some(RefusalKind::TopicNameInvalid)
+    );
     assert_eq!(c.create_one(topic("__consumer_offsets", 6, 1)), None);
 }
 
@@ -210,7 +224,10 @@ fn partitions_that_were_placed_in_vain_count_for_their_request() {
     let mut c = Alone::with_brokers(1);
     c.config.request_partitions_max = 6;
     let made = c.create(vec![topic("too-wide", 6, 2), topic("next", 1, 1)]);
-    assert_eq!(made[1].1.as_ref().map_err(|refusal| refusal.why).err(), Some(Why::LimitReached));
+    assert_eq!(
+        made[1].1.as_ref().map_err(|refusal| refusal.why).err(),
+        Some(RefusalKind::LimitReached)
+    );
 }
 
 #[test]
@@ -238,8 +255,8 @@ fn topics_are_deleted_by_name_or_identity_and_purged() {
         TopicRef { name: None, id: None },
         TopicRef { name: Some("c".into()), id: Some(id(2)) },
     ]);
-    let twice = Some(Why::RequestInvalid);
-    let unknown = [Some(Why::UnknownTopic), Some(Why::UnknownTopicId)];
+    let twice = Some(RefusalKind::RequestInvalid);
+    let unknown = [Some(RefusalKind::UnknownTopic), Some(RefusalKind::UnknownTopicId)];
     assert_eq!(why, [None, twice, twice, unknown[0], unknown[1], twice, twice]);
     assert!(c.cluster.topic("a").is_none() && c.cluster.topic("b").is_some());
     assert_eq!(c.delete(vec![by_name("b"), by_name("b")]), [twice]);
@@ -254,9 +271,9 @@ fn topics_are_deleted_by_name_or_identity_and_purged() {
 
     c.config.deleted_topics_max = 1;
     let two = vec![by_name("b"), by_name("c")];
-    assert_eq!(c.delete(two), [None, Some(Why::LimitReached)]);
+    assert_eq!(c.delete(two), [None, Some(RefusalKind::LimitReached)]);
     c.config.delete_topics = false;
-    assert_eq!(c.delete(vec![by_name("c")]), [Some(Why::DeletionDisabled)]);
+    assert_eq!(c.delete(vec![by_name("c")]), [Some(RefusalKind::DeletionDisabled)]);
 }
 
 #[test]
@@ -272,17 +289,21 @@ fn a_topic_made_again_is_another_topic() {
 fn partitions_are_added_never_taken() {
     let mut c = Alone::with_brokers(3);
     c.create_one(topic("a", 3, 2));
-    assert_eq!(c.widen(more("x", 3)), Some(Why::UnknownTopic));
+    assert_eq!(c.widen(more("x", 3)), Some(RefusalKind::UnknownTopic));
     for bad in [3, 2, 0, -1] {
-        assert_eq!(c.widen(more("a", bad)), Some(Why::PartitionsInvalid), "{bad}");
+        assert_eq!(c.widen(more("a", bad)), Some(RefusalKind::PartitionsInvalid), "{bad}");
     }
     let to = |count, assignments: &[&[i32]]| MorePartitions {
         assignments: Some(assignments.iter().map(|ids| brokers(ids)).collect()),
         ..more("a", count)
     };
-    assert_eq!(c.widen(to(5, &[&[1, 2]])), Some(Why::AssignmentInvalid), "one for two");
-    assert_eq!(c.widen(to(4, &[&[1]])), Some(Why::AssignmentInvalid), "one replica for two");
-    assert_eq!(c.widen(to(4, &[&[1, 9]])), Some(Why::AssignmentInvalid), "unknown broker");
+    assert_eq!(c.widen(to(5, &[&[1, 2]])), Some(RefusalKind::AssignmentInvalid), "one for two");
+    assert_eq!(
+        c.widen(to(4, &[&[1]])),
+        Some(RefusalKind::AssignmentInvalid),
+        "one replica for two"
+    );
+    assert_eq!(c.widen(to(4, &[&[1, 9]])), Some(RefusalKind::AssignmentInvalid), "unknown broker");
     assert_eq!(c.widen(to(4, &[&[3, 1]])), None);
     assert_eq!(c.widen(more("a", 6)), None);
     let a = c.cluster.topic("a").unwrap();
@@ -314,7 +335,10 @@ fn compaction_may_not_wait_beyond_its_deadline() {
     let steps = [("max", "5"), ("min", "5"), ("min", "6"), ("max", "4")].map(|(bound, ms)| {
         c.alter("t", Change::Edit(vec![set(&format!("{bound}.compaction.lag.ms"), ms)]))
     });
-    assert_eq!(steps, [None, None, Some(Why::ConfigInvalid), Some(Why::ConfigInvalid)]);
+    assert_eq!(
+        steps,
+        [None, None, Some(RefusalKind::ConfigInvalid), Some(RefusalKind::ConfigInvalid)]
+    );
 }
 
 #[test]
@@ -342,7 +366,7 @@ fn overrides_are_set_deleted_appended_subtracted_and_replaced() {
         Change::Edit(vec![set("retention.ms", "soon")]),
         Change::Edit(vec![set("retention.ms", &"1".repeat(20_000))]),
     ] {
-        assert_eq!(c.alter("t", refused.clone()), Some(Why::ConfigInvalid), "{refused:?}");
+        assert_eq!(c.alter("t", refused.clone()), Some(RefusalKind::ConfigInvalid), "{refused:?}");
     }
     assert_eq!(now(&c).len(), 2, "a refusal changes nothing");
 
@@ -358,15 +382,15 @@ fn overrides_are_set_deleted_appended_subtracted_and_replaced() {
     assert_eq!(c.log.len(), before, "nothing changed, nothing to remember");
 
     let twice = Change::Edit(vec![set("retention.ms", "1"), set("retention.ms", "2")]);
-    assert_eq!(c.alter("t", twice), Some(Why::RequestInvalid));
+    assert_eq!(c.alter("t", twice), Some(RefusalKind::RequestInvalid));
     let null = Change::Edit(vec![("retention.ms".into(), Edit::Set(None))]);
-    assert_eq!(c.alter("t", null), Some(Why::RequestInvalid));
+    assert_eq!(c.alter("t", null), Some(RefusalKind::RequestInvalid));
     let null = Change::Replace(vec![("retention.ms".into(), None)]);
-    assert_eq!(c.alter("t", null), Some(Why::RequestInvalid));
+    assert_eq!(c.alter("t", null), Some(RefusalKind::RequestInvalid));
     let one = || Change::Edit(vec![set("retention.ms", "1")]);
-    assert_eq!(c.alter("x", one()), Some(Why::UnknownTopic));
-    assert_eq!(c.alter("", one()), Some(Why::RequestInvalid));
-    assert_eq!(c.alter("a b", one()), Some(Why::TopicNameInvalid));
+    assert_eq!(c.alter("x", one()), Some(RefusalKind::UnknownTopic));
+    assert_eq!(c.alter("", one()), Some(RefusalKind::RequestInvalid));
+    assert_eq!(c.alter("a b", one()), Some(RefusalKind::TopicNameInvalid));
 }
 
 #[test]
@@ -383,8 +407,8 @@ fn producer_ids_come_in_blocks_to_brokers_in_their_present_session() {
     assert_eq!(ask(&mut c, 1, 1).unwrap().first, ProducerId(0));
     let second = ask(&mut c, 1, 1).unwrap();
     assert_eq!((second.first, second.count), (ProducerId(1000), 1000));
-    assert_eq!(ask(&mut c, 1, 0), Err(Why::StaleBrokerEpoch));
-    assert_eq!(ask(&mut c, 2, 1), Err(Why::UnknownBroker));
+    assert_eq!(ask(&mut c, 1, 0), Err(RefusalKind::StaleBrokerEpoch));
+    assert_eq!(ask(&mut c, 2, 1), Err(RefusalKind::UnknownBroker));
 }
 
 #[test]
@@ -409,12 +433,16 @@ fn a_broker_of_another_cluster_is_refused() {
     let mut stranger = registration(2);
     stranger.cluster = Some(ClusterId::new("another"));
     let reply = c.ask(Request::RegisterBroker(stranger.clone()));
-    assert!(matches!(reply, Reply::Registered(Err(refusal)) if refusal.why == Why::ForeignCluster));
+    assert!(
+        matches!(reply, Reply::Registered(Err(refusal)) if refusal.why == RefusalKind::ForeignCluster)
+    );
     let mut fresh = Alone::new(Config { brokers_max: 1, ..Config::default() }, 1);
     fresh.ask(Request::RegisterBroker(stranger));
     assert_eq!(fresh.cluster.id().unwrap().as_str(), "another", "the first brings its own");
     let reply = fresh.ask(Request::RegisterBroker(registration(3)));
-    assert!(matches!(reply, Reply::Registered(Err(refusal)) if refusal.why == Why::LimitReached));
+    assert!(
+        matches!(reply, Reply::Registered(Err(refusal)) if refusal.why == RefusalKind::LimitReached)
+    );
 }
 
 #[test]
@@ -434,7 +462,7 @@ fn groups_have_settings_of_their_own() {
 
     // A refused request changes nothing.
     let refused = c.alter_group("g", set(session, "60001")).unwrap_err();
-    assert_eq!(refused.why, Why::ConfigInvalid);
+    assert_eq!(refused.why, RefusalKind::ConfigInvalid);
     assert_eq!(
         refused.message,
         "consumer.session.timeout.ms must be less than or equal to \
@@ -442,19 +470,19 @@ fn groups_have_settings_of_their_own() {
     );
     assert_eq!(c.alter_group("g", set(session, "60000")), Ok(()), "at its limit");
     for (group, change, expected) in [
-        ("g", set("streams.session.timeout.ms", "44999"), Why::ConfigInvalid),
-        ("g", set("share.session.timeout.ms", "44999"), Why::ConfigInvalid),
-        ("g", set("retention.ms", "1"), Why::ConfigInvalid),
-        ("g", set(session, "x"), Why::ConfigInvalid),
-        ("", set(session, "50000"), Why::RequestInvalid),
-        (&"g".repeat(40_000), set(session, "50000"), Why::RequestInvalid),
-        ("g", Change::Edit(vec![(session.into(), Edit::Set(None))]), Why::RequestInvalid),
+        ("g", set("streams.session.timeout.ms", "44999"), RefusalKind::ConfigInvalid),
+        ("g", set("share.session.timeout.ms", "44999"), RefusalKind::ConfigInvalid),
+        ("g", set("retention.ms", "1"), RefusalKind::ConfigInvalid),
+        ("g", set(session, "x"), RefusalKind::ConfigInvalid),
+        ("", set(session, "50000"), RefusalKind::RequestInvalid),
+        (&"g".repeat(40_000), set(session, "50000"), RefusalKind::RequestInvalid),
+        ("g", Change::Edit(vec![(session.into(), Edit::Set(None))]), RefusalKind::RequestInvalid),
         (
             "g",
             Change::Edit(vec![(session.into(), Edit::Append(Some("1".into())))]),
-            Why::ConfigInvalid,
+            RefusalKind::ConfigInvalid,
         ),
-        ("g", Change::Replace(vec![(session.into(), None)]), Why::RequestInvalid),
+        ("g", Change::Replace(vec![(session.into(), None)]), RefusalKind::RequestInvalid),
     ] {
         assert_eq!(why(c.alter_group(group, change.clone())), Err(expected), "{group}: {change:?}");
     }
@@ -489,7 +517,7 @@ fn as_many_groups_as_may_have_settings_of_their_own() {
     let Reply::AlteredConfigs(all) = reply else { panic!("{reply:?}") };
     let why: Vec<_> =
         all.into_iter().map(|(_, one)| one.err().map(|refusal| refusal.why)).collect();
-    assert_eq!(why, [None, None, Some(Why::LimitReached)]);
+    assert_eq!(why, [None, None, Some(RefusalKind::LimitReached)]);
     assert_eq!(c.alter_group("b", change()), Ok(()), "it has some already");
     assert_eq!(c.alter_group("a", Change::Replace(Vec::new())), Ok(()));
     assert_eq!(c.alter_group("c", change()), Ok(()));
@@ -534,12 +562,15 @@ fn settings_of_topics_and_groups_share_one_limit_of_bytes() {
     assert_eq!(c.create_one(with("c", 50)), None);
     // The name of a group counts, too. Groups stop at half of the limit.
     let session = || Change::Replace(padded("consumer.session.timeout.ms", 40));
-    assert_eq!(c.alter_group(&"g".repeat(61), session()).unwrap_err().why, Why::LimitReached);
+    assert_eq!(
+        c.alter_group(&"g".repeat(61), session()).unwrap_err().why,
+        RefusalKind::LimitReached
+    );
     assert_eq!(c.alter_group("ten-is-all", session()), Ok(()));
     let made = c.create(vec![with("b", 101), with("a", 100), with("d", 20)]);
     assert_eq!(Vec::from_iter(made.iter().map(|(_, made)| made.is_ok())), [false, true, false]);
     let retention = |bytes| Change::Replace(padded("retention.ms", bytes));
-    assert_eq!(c.alter("c", retention(51)), Some(Why::LimitReached));
+    assert_eq!(c.alter("c", retention(51)), Some(RefusalKind::LimitReached));
     assert_eq!(c.create_one(topic("plain", 1, 1)), None);
     assert_eq!(c.create_one(with("__consumer_offsets", 30)), None);
     let of_broker = |id| coordinator::cluster::broker_settings(Some(BrokerId(id)));

@@ -8,7 +8,9 @@ use coordinator::cluster::features::{
     OFFSETS_REPLICAS,
 };
 use coordinator::config::{Config, Explicit};
-use coordinator::controller::{FeatureUpdate, Registration, Request, Rules, UpgradeKind, Why};
+use coordinator::controller::{
+    FeatureUpdate, RefusalKind, Registration, Request, Rules, UpgradeKind,
+};
 use engine::ids::BrokerId;
 
 use crate::controller::alone::{Alone, more, registration, topic};
@@ -32,7 +34,7 @@ fn cluster(voters: &[i32], brokers: &[i32], values: &[(&str, i16)]) -> Alone {
 }
 
 /// The sorted replicas of a new topic with the defaults.
-fn replicas(c: &mut Alone, name: &str) -> Result<Vec<i32>, Why> {
+fn replicas(c: &mut Alone, name: &str) -> Result<Vec<i32>, RefusalKind> {
     if let Some(why) = c.create_one(topic(name, -1, -1)) {
         return Err(why);
     }
@@ -53,8 +55,8 @@ fn replicas_follow_the_size_that_the_cluster_is_meant_to_have() {
     assert_eq!(of(&[1, 2, 3], &[1, 2, 3]), Ok(vec![1, 2, 3]));
     assert_eq!(of(&[9], &[1, 2, 3, 4, 5]).map(|it| it.len()), Ok(3));
     assert_eq!(of(&[1, 2, 3], &[1, 3]), Ok(vec![1, 2, 3]));
-    assert_eq!(of(&[1, 2, 3], &[1]), Err(Why::ReplicationFactorInvalid));
-    assert_eq!(of(&[7, 8, 9], &[1, 2]), Err(Why::ReplicationFactorInvalid));
+    assert_eq!(of(&[1, 2, 3], &[1]), Err(RefusalKind::ReplicationFactorInvalid));
+    assert_eq!(of(&[7, 8, 9], &[1, 2]), Err(RefusalKind::ReplicationFactorInvalid));
     for voters in [&[9][..], &[1, 2, 9]] {
         let mut small = cluster(voters, &[1, 2], &[(OFFSETS_REPLICAS, 2)]);
         assert_eq!(replicas(&mut small, "t"), Ok(vec![1, 2]));

@@ -7,7 +7,7 @@ use coordinator::cluster::{Cluster, ClusterId, DirectoryId, Record};
 use coordinator::config::Config;
 use coordinator::controller::{
     Assignment, Change, Edit, ElectionKind, FeatureUpdate, IsrChange, Loss, MorePartitions,
-    NewTopic, Reassignment, Registration, Reply, Request, UpgradeKind, Why,
+    NewTopic, Reassignment, RefusalKind, Registration, Reply, Request, UpgradeKind,
 };
 use coordinator::image::Image;
 use coordinator::image::delta::Delta;
@@ -46,7 +46,7 @@ fn isr_change(c: &Alone, id: TopicPartition, isr: &[i32]) -> IsrChange {
     }
 }
 
-fn alter(c: &mut Alone, leader: i32, change: IsrChange) -> Result<Vec<i32>, Why> {
+fn alter(c: &mut Alone, leader: i32, change: IsrChange) -> Result<Vec<i32>, RefusalKind> {
     let broker = BrokerId(leader);
     let epoch = c.cluster.broker(broker).unwrap().epoch;
     let request = Request::AlterPartitions { broker, epoch, partitions: vec![change] };
@@ -55,7 +55,7 @@ fn alter(c: &mut Alone, leader: i32, change: IsrChange) -> Result<Vec<i32>, Why>
     altered.map(|partition| ids(&partition.isr)).map_err(|refusal| refusal.why)
 }
 
-fn reassign(c: &mut Alone, topic: &str, replicas: Option<&[i32]>) -> Result<(), Why> {
+fn reassign(c: &mut Alone, topic: &str, replicas: Option<&[i32]>) -> Result<(), RefusalKind> {
     reassign_as(c, topic, replicas, false)
 }
 
@@ -64,7 +64,7 @@ fn reassign_as(
     topic: &str,
     replicas: Option<&[i32]>,
     keep_factor: bool,
-) -> Result<(), Why> {
+) -> Result<(), RefusalKind> {
     let replicas = replicas.map(|all| all.iter().copied().map(BrokerId).collect());
     let (topic, partition) = (topic.to_string(), PartitionIndex(0));
     let partitions = vec![Reassignment { topic, partition, replicas }];
@@ -120,7 +120,7 @@ fn a_broker_with_a_mistyped_cluster_does_not_name_it() {
     let cluster = Some(ClusterId::new("right"));
     let mut c = Alone::new(Config { cluster, ..Config::default() }, 1);
     let first = Registration { cluster: Some(ClusterId::new("wrong")), ..registration(1) };
-    assert_eq!(c.register(first).unwrap_err().why, Why::ForeignCluster);
+    assert_eq!(c.register(first).unwrap_err().why, RefusalKind::ForeignCluster);
     assert_eq!(c.register(registration(1)).unwrap().cluster, ClusterId::new("right"));
 }
 
@@ -130,10 +130,10 @@ fn another_directory_is_believed_when_the_last_session_is_over() {
     on(&mut c, "t", &[1], 1);
     let mut other = registration(1);
     other.directory = DirectoryId(77);
-    assert_eq!(c.register(other.clone()).unwrap_err().why, Why::DuplicateBroker);
+    assert_eq!(c.register(other.clone()).unwrap_err().why, RefusalKind::DuplicateBroker);
     let mut stolen = registration(3);
     stolen.directory = directory(2);
-    assert_eq!(c.register(stolen).unwrap_err().why, Why::RegistrationInvalid);
+    assert_eq!(c.register(stolen).unwrap_err().why, RefusalKind::RegistrationInvalid);
     c.pass(SECOND * 2, &[2]);
     c.join(other);
     let t = c.partition("t", 0);
@@ -196,23 +196,31 @@ fn a_leader_is_refused_for_what_it_does_not_know() {
     let id = on(&mut c, "t", &[1, 2, 3], 1);
     let change = isr_change(&c, id, &[1, 2]);
     assert_eq!(alter(&mut c, 1, change.clone()), Ok(vec![1, 2]));
-    assert_eq!(alter(&mut c, 1, change), Err(Why::InvalidUpdateVersion));
+    assert_eq!(alter(&mut c, 1, change), Err(RefusalKind::InvalidUpdateVersion));
     let full = isr_change(&c, id, &[1, 2, 3]);
     let cases = [
-        (2, full.clone(), Why::RequestInvalid),
-        (1, isr_change(&c, id, &[1, 4]), Why::RequestInvalid),
-        (1, isr_change(&c, id, &[2, 3]), Why::RequestInvalid),
-        (1, isr_change(&c, id, &[1, 1]), Why::RequestInvalid),
-        (1, IsrChange { leader_epoch: LeaderEpoch(9), ..full.clone() }, Why::NotController),
-        (1, IsrChange { leader_epoch: LeaderEpoch(-1), ..full.clone() }, Why::FencedLeaderEpoch),
+        (2, full.clone(), RefusalKind::RequestInvalid),
+        (1, isr_change(&c, id, &[1, 4]), RefusalKind::RequestInvalid),
+        (1, isr_change(&c, id, &[2, 3]), RefusalKind::RequestInvalid),
+        (1, isr_change(&c, id, &[1, 1]), RefusalKind::RequestInvalid),
+        (1, IsrChange { leader_epoch: LeaderEpoch(9), ..full.clone() }, RefusalKind::NotController),
+        (
+            1,
+            IsrChange { leader_epoch: LeaderEpoch(-1), ..full.clone() },
+            RefusalKind::FencedLeaderEpoch,
+        ),
     ];
     for (leader, change, why) in cases {
         assert_eq!(alter(&mut c, leader, change.clone()), Err(why), "{change:?}");
     }
     c.register(registration(3)).unwrap();
-    assert_eq!(alter(&mut c, 1, full.clone()), Err(Why::IneligibleReplica), "fenced");
+    assert_eq!(alter(&mut c, 1, full.clone()), Err(RefusalKind::IneligibleReplica), "fenced");
     assert!(!c.beat(3).fenced);
-    assert_eq!(alter(&mut c, 1, full), Err(Why::IneligibleReplica), "its session is another");
+    assert_eq!(
+        alter(&mut c, 1, full),
+        Err(RefusalKind::IneligibleReplica),
+        "its session is another"
+    );
     let full = isr_change(&c, id, &[3, 2, 1]);
     assert_eq!(alter(&mut c, 1, full), Ok(vec![1, 2, 3]));
 }
@@ -283,9 +291,9 @@ fn preferred_leaders_come_back_by_themselves() {
 fn replicas_move_when_all_that_stay_are_in_sync() {
     let mut c = Alone::with_brokers(4);
     let id = on(&mut c, "t", &[1, 2], 1);
-    assert_eq!(reassign(&mut c, "t", None), Err(Why::NoReassignmentInProgress));
-    assert_eq!(reassign(&mut c, "t", Some(&[9])), Err(Why::AssignmentInvalid));
-    assert_eq!(reassign(&mut c, "x", Some(&[1])), Err(Why::UnknownTopic));
+    assert_eq!(reassign(&mut c, "t", None), Err(RefusalKind::NoReassignmentInProgress));
+    assert_eq!(reassign(&mut c, "t", Some(&[9])), Err(RefusalKind::AssignmentInvalid));
+    assert_eq!(reassign(&mut c, "x", Some(&[1])), Err(RefusalKind::UnknownTopic));
     assert_eq!(reassign(&mut c, "t", Some(&[3, 4])), Ok(()));
     let t = c.partition("t", 0);
     assert_eq!(
@@ -298,7 +306,7 @@ fn replicas_move_when_all_that_stay_are_in_sync() {
     let three = isr_change(&c, id, &[1, 2, 3]);
     assert_eq!(alter(&mut c, 1, three), Ok(vec![3, 1, 2]));
     let four = isr_change(&c, id, &[1, 2, 3, 4]);
-    assert_eq!(alter(&mut c, 1, four), Err(Why::NewLeaderElected));
+    assert_eq!(alter(&mut c, 1, four), Err(RefusalKind::NewLeaderElected));
     let t = c.partition("t", 0);
     assert_eq!(
         (ids(&t.replicas), ids(&t.isr), t.leader),
@@ -311,7 +319,7 @@ fn replicas_move_when_all_that_stay_are_in_sync() {
 fn a_number_of_replicas_is_kept_where_that_is_asked() {
     let mut c = Alone::with_brokers(4);
     on(&mut c, "t", &[1, 2], 1);
-    let changed = Err(Why::ReplicationFactorInvalid);
+    let changed = Err(RefusalKind::ReplicationFactorInvalid);
     assert_eq!(reassign_as(&mut c, "t", Some(&[3]), true), changed);
     assert_eq!(reassign_as(&mut c, "t", Some(&[1, 2, 3]), true), changed);
     assert_eq!(reassign_as(&mut c, "t", Some(&[3, 4]), true), Ok(()));
@@ -380,7 +388,7 @@ fn features_change_together_or_not_at_all() {
     assert_eq!(c.cluster.feature("share.version"), 2, "an upgrade lowers nothing");
     let mut old = registration(2);
     old.features.insert(METADATA_VERSION.into(), FeatureRange { min: 7, max: 20 });
-    assert_eq!(c.register(old).unwrap_err().why, Why::FeatureUnsupported);
+    assert_eq!(c.register(old).unwrap_err().why, RefusalKind::FeatureUnsupported);
 }
 
 /// Until the cluster has switched them on, no log holds records that older nodes cannot read.
@@ -400,7 +408,7 @@ fn records_of_a_newer_kind_wait_for_their_metadata_version() {
     c.join(old);
     let session = ("consumer.session.timeout.ms".to_string(), Some("50000".to_string()));
     let refused = c.alter_group("g", Change::Replace(vec![session])).unwrap_err();
-    assert_eq!(refused.why, Why::FeatureUnsupported, "{refused}");
+    assert_eq!(refused.why, RefusalKind::FeatureUnsupported, "{refused}");
     assert!(refused.message.contains("metadata.version"), "{refused}");
     let limit = ("share.delivery.count.limit".to_string(), Some("3".to_string()));
     let refused = c.alter_group("g", Change::Replace(vec![limit])).unwrap_err();
@@ -413,7 +421,7 @@ fn records_of_a_newer_kind_wait_for_their_metadata_version() {
 /// An older broker would ignore an empty policy, and delete records by their age.
 #[test]
 fn newer_settings_wait_for_their_metadata_version() {
-    for (max, expected) in [(27, Some(Why::FeatureUnsupported)), (28, None)] {
+    for (max, expected) in [(27, Some(RefusalKind::FeatureUnsupported)), (28, None)] {
         let mut c = Alone::new(Default::default(), 1);
         let mut broker = registration(1);
         broker.features.insert(METADATA_VERSION.into(), FeatureRange { min: 7, max });
@@ -439,7 +447,7 @@ fn a_broker_that_is_unregistered_stays_only_where_nobody_else_has_everything() {
             Reply::UnregisteredBroker(done) => done.map_err(|refusal| refusal.why),
             other => panic!("{other:?}"),
         };
-    assert_eq!(unregister(&mut c, 9), Err(Why::UnknownBroker));
+    assert_eq!(unregister(&mut c, 9), Err(RefusalKind::UnknownBroker));
     assert_eq!(unregister(&mut c, 1), Ok(()));
     assert!(c.cluster.broker(BrokerId(1)).is_none());
     let shared = c.partition("shared", 0);

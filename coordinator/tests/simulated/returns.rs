@@ -8,7 +8,7 @@ use coordinator::cluster::{Incarnation, Partition, broker_settings};
 use coordinator::config::Config;
 use coordinator::controller::{
     Assignment, Change, ConfigChange, Edit, ElectionKind, Heartbeat, IsrChange, Loss, NewTopic,
-    Reassignment, Registration, Reply, Request, TopicRef, Why,
+    Reassignment, RefusalKind, Registration, Reply, Request, TopicRef,
 };
 use engine::ids::{BrokerId, Offset, PartitionIndex, TopicPartition};
 use engine::time::Timestamp;
@@ -90,19 +90,19 @@ fn a_copy_beside_the_original_is_refused() {
     c.join(original.clone());
     let copy = Registration { succeeds: false, ..run_after(1, &[original.incarnation]) };
     // It may be a restart after all.
-    assert_eq!(c.register(copy.clone()).unwrap_err().why, Why::DuplicateBroker);
+    assert_eq!(c.register(copy.clone()).unwrap_err().why, RefusalKind::DuplicateBroker);
     c.pass(Duration::from_millis(1_000), &[1]);
-    assert_eq!(c.register(copy.clone()).unwrap_err().why, Why::DuplicateBroker);
+    assert_eq!(c.register(copy.clone()).unwrap_err().why, RefusalKind::DuplicateBroker);
     c.pass(Duration::from_millis(600), &[1]);
     let refused = c.register(copy.clone()).unwrap_err();
-    assert_eq!(refused.why, Why::RegistrationInvalid);
+    assert_eq!(refused.why, RefusalKind::RegistrationInvalid);
     assert!(refused.message.contains("copy") && refused.message.contains("b1:9092"), "{refused}");
     assert_eq!(c.cluster.broker(BrokerId(1)).unwrap().incarnation, original.incarnation);
     // The same run after a restart in place is let in at once …
     let restarted = run_after(1, &[original.incarnation]);
     c.join(restarted.clone());
     // … and the copy once the original is gone, recognised as a copy.
-    assert_eq!(c.register(copy.clone()).unwrap_err().why, Why::DuplicateBroker);
+    assert_eq!(c.register(copy.clone()).unwrap_err().why, RefusalKind::DuplicateBroker);
     c.pass(Duration::from_secs(2), &[]);
     c.register(copy).unwrap();
 }
@@ -263,7 +263,7 @@ fn deleted_topics_of_a_dead_broker_make_room_for_further_deletions() {
     let ids = topics.map(|(name, broker)| make(&mut c, name, &[broker]).topic);
     c.pass(Duration::from_secs(2), &[1]);
     let refusals = ids.map(|id| c.delete(vec![TopicRef { name: None, id: Some(id) }])[0]);
-    assert_eq!(refusals, [None, None, None, None, Some(Why::LimitReached)]);
+    assert_eq!(refusals, [None, None, None, None, Some(RefusalKind::LimitReached)]);
     let waiting = ids.map(|id| c.cluster.deleted_topic(id).is_some());
     assert_eq!(waiting, [false, false, true, true, false], "a live broker's are never forgotten");
     assert_eq!(c.replayed(), c.cluster);
@@ -313,7 +313,7 @@ fn syncing_is_not_switched_on_while_an_eligible_replica_is_down() {
     assert_eq!(c.alter("t", edit("min.insync.replicas", "2")), None);
     c.alter_group(&all, edit("log.flush.interval.messages", "100")).unwrap();
     c.pass(Duration::from_secs(2), &[1]);
-    assert_eq!(c.alter("t", edit("flush.messages", "1")), Some(Why::ConfigInvalid));
+    assert_eq!(c.alter("t", edit("flush.messages", "1")), Some(RefusalKind::ConfigInvalid));
     let refusal = c.alter_group(&all, Change::Replace(vec![])).unwrap_err();
     assert!(refusal.message.starts_with("Broker 2 is down"), "{refusal}");
     assert_eq!(c.alter("t", edit("flush.messages", "2")), None);

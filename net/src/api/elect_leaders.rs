@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
-use coordinator::controller::{ElectionKind, Refusal, Reply, Request, Why};
+use coordinator::controller::{ElectionKind, Refusal, RefusalKind, Reply, Request};
 use coordinator::image::Image;
 use engine::ids::{BrokerId, PartitionIndex};
 use wire::elect_leaders::{
@@ -97,7 +97,7 @@ async fn elect<E: NetEnv>(
 fn awaits_reports(image: &Image, (topic, index, outcome): &Elected) -> bool {
     let is_active = |one: &BrokerId| image.broker(*one).is_some_and(|it| it.is_active());
     let partition = image.topic(topic).and_then(|it| it.partition(*index));
-    outcome.as_ref().is_err_and(|it| it.why == Why::EligibleLeadersNotAvailable)
+    outcome.as_ref().is_err_and(|it| it.why == RefusalKind::EligibleLeadersNotAvailable)
         && partition.is_some_and(|it| it.replicas.iter().any(is_active))
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::features::STREAMS_VERSION;
-use coordinator::controller::{self, NewTopic, Why};
+use coordinator::controller::{self, NewTopic, RefusalKind};
 use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{Reply, Request};
 use coordinator::group::streams::describe::Described;
@@ -203,7 +203,7 @@ async fn create<E: NetEnv>(
     };
     let mut refused = created.into_iter().filter_map(|(name, made)| Some((name, made.err()?)));
     // Another member may have been faster.
-    match refused.find(|it| it.1.why != Why::TopicExists) {
+    match refused.find(|it| it.1.why != RefusalKind::TopicExists) {
         Some((name, refusal)) => Err(format!("Creation failed for {name}: {}", refusal.message)),
         None => outcome,
     }

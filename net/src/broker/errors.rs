@@ -3,7 +3,7 @@
 
 use coordinator::cluster::acl::Resource;
 use coordinator::cluster::names::check_topic_name;
-use coordinator::controller::Why;
+use coordinator::controller::RefusalKind;
 use coordinator::group::consumer;
 use coordinator::group::request::GroupFault;
 use coordinator::journal::ProposeError;
@@ -149,39 +149,41 @@ pub fn of_no_reply(why: NoReply) -> ErrorCode {
 }
 
 /// The code for a refusal by the controller.
-pub fn of_refusal(why: Why) -> ErrorCode {
+pub fn of_refusal(why: RefusalKind) -> ErrorCode {
     match why {
-        Why::TopicExists => ErrorCode::TopicAlreadyExists,
-        Why::UnknownTopic => ErrorCode::UnknownTopicOrPartition,
-        Why::UnknownTopicId => ErrorCode::UnknownTopicId,
-        Why::TopicNameInvalid => ErrorCode::InvalidTopic,
-        Why::PartitionsInvalid => ErrorCode::InvalidPartitions,
-        Why::ReplicationFactorInvalid => ErrorCode::InvalidReplicationFactor,
-        Why::AssignmentInvalid => ErrorCode::InvalidReplicaAssignment,
-        Why::ConfigInvalid => ErrorCode::InvalidConfig,
-        Why::RequestInvalid => ErrorCode::InvalidRequest,
-        Why::DeletionDisabled => ErrorCode::TopicDeletionDisabled,
-        Why::LimitReached => ErrorCode::PolicyViolation,
-        Why::StaleBrokerEpoch => ErrorCode::StaleBrokerEpoch,
-        Why::UnknownBroker => ErrorCode::BrokerIdNotRegistered,
-        Why::ForeignCluster => ErrorCode::InconsistentClusterId,
-        Why::DuplicateBroker => ErrorCode::DuplicateBrokerRegistration,
-        Why::RegistrationInvalid => ErrorCode::InvalidRegistration,
-        Why::FeatureUnsupported => ErrorCode::UnsupportedVersion,
-        Why::FeatureUpdateInvalid | Why::InvalidUpdateVersion => ErrorCode::InvalidUpdateVersion,
-        Why::NotController => ErrorCode::NotController,
-        Why::FencedLeaderEpoch => ErrorCode::FencedLeaderEpoch,
-        Why::IneligibleReplica => ErrorCode::IneligibleReplica,
-        Why::NewLeaderElected => ErrorCode::NewLeaderElected,
-        Why::ElectionNotNeeded => ErrorCode::ElectionNotNeeded,
-        Why::PreferredLeaderNotAvailable => ErrorCode::PreferredLeaderNotAvailable,
-        Why::EligibleLeadersNotAvailable => ErrorCode::EligibleLeadersNotAvailable,
-        Why::NoReassignmentInProgress => ErrorCode::NoReassignmentInProgress,
-        Why::CredentialUnacceptable => ErrorCode::UnacceptableCredential,
-        Why::UnknownCredential => ErrorCode::ResourceNotFound,
-        Why::UnknownToken => ErrorCode::DelegationTokenNotFound,
-        Why::TokenOwnerMismatch => ErrorCode::DelegationTokenOwnerMismatch,
-        Why::TokenExpired => ErrorCode::DelegationTokenExpired,
+        RefusalKind::TopicExists => ErrorCode::TopicAlreadyExists,
+        RefusalKind::UnknownTopic => ErrorCode::UnknownTopicOrPartition,
+        RefusalKind::UnknownTopicId => ErrorCode::UnknownTopicId,
+        RefusalKind::TopicNameInvalid => ErrorCode::InvalidTopic,
+        RefusalKind::PartitionsInvalid => ErrorCode::InvalidPartitions,
+        RefusalKind::ReplicationFactorInvalid => ErrorCode::InvalidReplicationFactor,
+        RefusalKind::AssignmentInvalid => ErrorCode::InvalidReplicaAssignment,
+        RefusalKind::ConfigInvalid => ErrorCode::InvalidConfig,
+        RefusalKind::RequestInvalid => ErrorCode::InvalidRequest,
+        RefusalKind::DeletionDisabled => ErrorCode::TopicDeletionDisabled,
+        RefusalKind::LimitReached => ErrorCode::PolicyViolation,
+        RefusalKind::StaleBrokerEpoch => ErrorCode::StaleBrokerEpoch,
+        RefusalKind::UnknownBroker => ErrorCode::BrokerIdNotRegistered,
+        RefusalKind::ForeignCluster => ErrorCode::InconsistentClusterId,
+        RefusalKind::DuplicateBroker => ErrorCode::DuplicateBrokerRegistration,
+        RefusalKind::RegistrationInvalid => ErrorCode::InvalidRegistration,
+        RefusalKind::FeatureUnsupported => ErrorCode::UnsupportedVersion,
+        RefusalKind::FeatureUpdateInvalid | RefusalKind::InvalidUpdateVersion => {
+            ErrorCode::InvalidUpdateVersion
+        }
+        RefusalKind::NotController => ErrorCode::NotController,
+        RefusalKind::FencedLeaderEpoch => ErrorCode::FencedLeaderEpoch,
+        RefusalKind::IneligibleReplica => ErrorCode::IneligibleReplica,
+        RefusalKind::NewLeaderElected => ErrorCode::NewLeaderElected,
+        RefusalKind::ElectionNotNeeded => ErrorCode::ElectionNotNeeded,
+        RefusalKind::PreferredLeaderNotAvailable => ErrorCode::PreferredLeaderNotAvailable,
+        RefusalKind::EligibleLeadersNotAvailable => ErrorCode::EligibleLeadersNotAvailable,
+        RefusalKind::NoReassignmentInProgress => ErrorCode::NoReassignmentInProgress,
+        RefusalKind::CredentialUnacceptable => ErrorCode::UnacceptableCredential,
+        RefusalKind::UnknownCredential => ErrorCode::ResourceNotFound,
+        RefusalKind::UnknownToken => ErrorCode::DelegationTokenNotFound,
+        RefusalKind::TokenOwnerMismatch => ErrorCode::DelegationTokenOwnerMismatch,
+        RefusalKind::TokenExpired => ErrorCode::DelegationTokenExpired,
     }
 }
 
@@ -331,7 +333,7 @@ pub(crate) fn of_hosted(error: &RequestError) -> ErrorCode {
 
 /// The code for a topic that Metadata could not create. It is fatal if only another name would help.
 /// Otherwise it is retriable, the only kind that Kafka returns here.
-pub fn of_auto_creation(why: Why) -> ErrorCode {
+pub fn of_auto_creation(why: RefusalKind) -> ErrorCode {
     match of_refusal(why) {
         ErrorCode::InvalidTopic => ErrorCode::InvalidTopic,
         // Another client was faster.
@@ -343,9 +345,9 @@ pub fn of_auto_creation(why: Why) -> ErrorCode {
 /// The code for a name that no topic has.
 pub fn of_absence(name: &str) -> ErrorCode {
     of_refusal(if check_topic_name(name).is_ok() {
-        Why::UnknownTopic
+        RefusalKind::UnknownTopic
     } else {
-        Why::TopicNameInvalid
+        RefusalKind::TopicNameInvalid
     })
 }
 

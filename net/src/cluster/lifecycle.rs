@@ -10,7 +10,8 @@ use coordinator::cluster::features::{
 };
 use coordinator::cluster::{DirectoryId, Incarnation};
 use coordinator::controller::{
-    BrokerHeartbeatReply, Heartbeat, Loss, Refusal, Registered, Registration, Reply, Request, Why,
+    BrokerHeartbeatReply, Heartbeat, Loss, Refusal, RefusalKind, Registered, Registration, Reply,
+    Request,
 };
 use engine::env::Queue;
 use engine::ids::{BrokerEpoch, Offset};
@@ -148,7 +149,7 @@ impl<E: NetEnv> Lifecycle<E> {
                     }
                 }
                 // The session of this id's previous holder may still be valid.
-                Some(Err(refusal)) if refusal.why != Why::DuplicateBroker => {
+                Some(Err(refusal)) if refusal.why != RefusalKind::DuplicateBroker => {
                     return Err(StartError::Refused(refusal.message));
                 }
                 Some(Err(refusal)) => tracing::warn!(why = refusal.message, "not registered yet"),
@@ -341,7 +342,10 @@ impl<E: NetEnv> Lifecycle<E> {
             self.0.free.raise(1);
         } else if let Some(Err(refusal)) = self.register_once().await {
             tracing::error!(why = refusal.message, "this broker was not registered again");
-            if matches!(refusal.why, Why::DuplicateBroker | Why::RegistrationInvalid) {
+            if matches!(
+                refusal.why,
+                RefusalKind::DuplicateBroker | RefusalKind::RegistrationInvalid
+            ) {
                 self.0.successor.replace(refusal.message);
                 self.0.succeeded.raise(1);
             }

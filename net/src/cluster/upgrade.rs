@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use coordinator::cluster::features::{FeatureRange, SILENT};
-use coordinator::controller::{FeatureUpdate, Refusal, Reply, Request, Why};
+use coordinator::controller::{FeatureUpdate, Refusal, RefusalKind, Reply, Request};
 use coordinator::metadata::Metadata;
 use coordinator::runtime::{Answer, RequestError};
 use security::Connector;
@@ -30,7 +30,7 @@ pub async fn decide<E: NetEnv>(
         && let Some(update) = updates.iter().find(|update| !can(&silent(&update.name), update))
         && let Err(message) = ask_all(env, connector, metadata, update).await
     {
-        let refusal = Refusal { why: Why::FeatureUpdateInvalid, message };
+        let refusal = Refusal { why: RefusalKind::FeatureUpdateInvalid, message };
         let reply = Reply::UpdatedFeatures(Err((update.name.clone(), refusal)));
         return Ok(Answer { reply, at: metadata.image().offset() });
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use coordinator::cluster::Topic;
 use coordinator::cluster::names::is_internal;
 use coordinator::controller;
-use coordinator::controller::{NewTopic, Why};
+use coordinator::controller::{NewTopic, RefusalKind};
 use coordinator::group::share::window::{Cause, DeadLetters};
 use engine::batch::{self, BatchBuilder, NewRecord};
 use engine::env::Queue;
@@ -179,7 +179,7 @@ async fn destination<E: NetEnv>(shard: &Shard<E>, name: &str) -> Result<Arc<Topi
         if let Ok(controller::Reply::CreatedTopics(created)) =
             ask_controller(shard, create, WRITE_MAX.as_millis() as i32).await
             && let Some((_, Err(refusal))) = created.first()
-            && refusal.why != Why::TopicExists
+            && refusal.why != RefusalKind::TopicExists
         {
             return Err(format!("{name} cannot be created: {refusal}"));
         }

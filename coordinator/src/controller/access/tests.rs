@@ -12,8 +12,8 @@ use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::{self, Machine, Moment, Outcome};
 use crate::records::snapshot;
 
-const LIMIT: Option<Why> = Some(Why::LimitReached);
-const INVALID: Option<Why> = Some(Why::RequestInvalid);
+const LIMIT: Option<RefusalKind> = Some(RefusalKind::LimitReached);
+const INVALID: Option<RefusalKind> = Some(RefusalKind::RequestInvalid);
 
 #[derive(Default)]
 struct Bench {
@@ -60,7 +60,7 @@ impl Bench {
         }
     }
 
-    fn why<const N: usize>(&mut self, edits: [AccessEdit; N]) -> [Option<Why>; N] {
+    fn why<const N: usize>(&mut self, edits: [AccessEdit; N]) -> [Option<RefusalKind>; N] {
         self.ask(edits).map(|result| result.err().map(|refusal| refusal.why))
     }
 }
@@ -150,11 +150,11 @@ fn acls_and_credentials_are_checked() {
     );
 
     let rounds = [ITERATIONS_MIN - 1, ITERATIONS_MAX, ITERATIONS_MAX + 1];
-    let no = Some(Why::CredentialUnacceptable);
+    let no = Some(RefusalKind::CredentialUnacceptable);
     assert_eq!(bench.why(rounds.map(|n| scram(Some(credential(n, 8))))), [no, None, no]);
     let salts = [0, 1].map(|more| scram(Some(credential(ITERATIONS_MIN, SALT_BYTES_MAX + more))));
     assert_eq!(bench.why(salts), [None, LIMIT]);
-    assert_eq!(bench.why([scram(None), scram(None)]), [None, Some(Why::UnknownCredential)]);
+    assert_eq!(bench.why([scram(None), scram(None)]), [None, Some(RefusalKind::UnknownCredential)]);
     assert!(bench.cluster.access().users.is_empty());
 }
 
@@ -221,7 +221,12 @@ fn a_token_is_renewed_expires_and_is_removed() {
     bench.now_ms = 101;
     assert_eq!(
         bench.why([expire(1, "2", -1), expire(2, "2", 5), expire(3, "3", -1), expire(3, "3", -1)]),
-        [Some(Why::TokenOwnerMismatch), Some(Why::TokenExpired), None, Some(Why::UnknownToken)]
+        [
+            Some(RefusalKind::TokenOwnerMismatch),
+            Some(RefusalKind::TokenExpired),
+            None,
+            Some(RefusalKind::UnknownToken)
+        ]
     );
     for left in [1, 0] {
         bench.now_ms += 600_000;

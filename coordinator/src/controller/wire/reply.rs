@@ -1,8 +1,8 @@
 //! Layouts of replies, version 1.
 
 use super::super::{
-    BrokerHeartbeatReply, CreatedTopic, Deletion, Edited, ProducerIdBlock, Refusal, Registered,
-    Reply, Why,
+    BrokerHeartbeatReply, CreatedTopic, Deletion, Edited, ProducerIdBlock, Refusal, RefusalKind,
+    Registered, Reply,
 };
 use crate::records::layout_access::AclV1;
 use crate::records::plain::{Plain, layout};
@@ -70,7 +70,7 @@ layout! {
         message: String,
     }
 
-    enum WhyV1 of Why {
+    enum WhyV1 of RefusalKind {
         TopicExists,
         UnknownTopic,
         UnknownTopicId,

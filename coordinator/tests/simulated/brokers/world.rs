@@ -9,8 +9,8 @@ use coordinator::cluster::{
 };
 use coordinator::config::Config;
 use coordinator::controller::{
-    Assignment, Controller, Heartbeat, IsrChange, Loss, NewTopic, Past, Reassignment, Registration,
-    Reply, Request, Soft, Why,
+    Assignment, Controller, Heartbeat, IsrChange, Loss, NewTopic, Past, Reassignment, RefusalKind,
+    Registration, Reply, Request, Soft,
 };
 use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
 use coordinator::records::snapshot;
@@ -379,11 +379,11 @@ impl World {
             }
             Ok(_) => {}
             Err(refusal) => match refusal.why {
-                Why::DuplicateBroker => {}
+                RefusalKind::DuplicateBroker => {}
                 // A heartbeat of its last run came very late: the process ends.
-                Why::RegistrationInvalid => self.crash(at, Loss::Nothing),
+                RefusalKind::RegistrationInvalid => self.crash(at, Loss::Nothing),
                 // The cluster has gone on to the new release.
-                Why::FeatureUnsupported => self.nodes[at].is_new = true,
+                RefusalKind::FeatureUnsupported => self.nodes[at].is_new = true,
                 _ => panic!("{refusal}"),
             },
         }
@@ -412,7 +412,7 @@ impl World {
             }
             // Unregistered by an operator: it begins again.
             Err(refusal) => {
-                assert_eq!(refusal.why, Why::StaleBrokerEpoch);
+                assert_eq!(refusal.why, RefusalKind::StaleBrokerEpoch);
                 self.crash(at, Loss::Nothing);
             }
         }
@@ -585,7 +585,8 @@ impl World {
         let reply = self.ask(request);
         if let (Some(at), Reply::AlteredPartitions(Ok(altered))) = (of, reply) {
             for (id, altered) in altered {
-                let refused = altered.err().is_some_and(|no| no.why == Why::IneligibleReplica);
+                let refused =
+                    altered.err().is_some_and(|no| no.why == RefusalKind::IneligibleReplica);
                 if let (true, Some(leadership)) = (refused, self.nodes[at].leaderships.get_mut(&id))
                 {
                     leadership.asked = None;

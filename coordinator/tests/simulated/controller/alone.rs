@@ -10,7 +10,7 @@ use coordinator::cluster::{Cluster, DirectoryId, Endpoint, Incarnation, Partitio
 use coordinator::config::Config;
 use coordinator::controller::{
     BrokerHeartbeatReply, Change, ConfigChange, Controller, Edit, Heartbeat, Loss, MorePartitions,
-    NewTopic, Refusal, Registered, Registration, Reply, Request, Soft, TopicRef, Why,
+    NewTopic, Refusal, RefusalKind, Registered, Registration, Reply, Request, Soft, TopicRef,
 };
 use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
 use engine::env::sim::Random;
@@ -173,13 +173,13 @@ impl Alone {
     }
 
     /// Why a topic was not created, or `None` if it was.
-    pub fn create_one(&mut self, topic: NewTopic) -> Option<Why> {
+    pub fn create_one(&mut self, topic: NewTopic) -> Option<RefusalKind> {
         let mut made = self.create(vec![topic]);
         assert_eq!(made.len(), 1);
         made.pop().unwrap().1.err().map(|refusal| refusal.why)
     }
 
-    pub fn delete(&mut self, topics: Vec<TopicRef>) -> Vec<Option<Why>> {
+    pub fn delete(&mut self, topics: Vec<TopicRef>) -> Vec<Option<RefusalKind>> {
         match self.ask(Request::DeleteTopics { topics }) {
             Reply::DeletedTopics(all) => {
                 all.into_iter().map(|one| one.result.err().map(|refusal| refusal.why)).collect()
@@ -188,7 +188,7 @@ impl Alone {
         }
     }
 
-    pub fn widen(&mut self, topic: MorePartitions) -> Option<Why> {
+    pub fn widen(&mut self, topic: MorePartitions) -> Option<RefusalKind> {
         match self.ask(Request::CreatePartitions {
             topics: vec![topic],
             validate_only: false,
@@ -199,7 +199,7 @@ impl Alone {
         }
     }
 
-    pub fn alter(&mut self, topic: &str, change: Change) -> Option<Why> {
+    pub fn alter(&mut self, topic: &str, change: Change) -> Option<RefusalKind> {
         let topics = vec![ConfigChange { name: topic.into(), change }];
         match self.ask(Request::AlterConfigs { topics, validate_only: false, by: self.by }) {
             Reply::AlteredConfigs(mut all) => all.pop().unwrap().1.err().map(|r| r.why),

@@ -7,7 +7,7 @@ use coordinator::cluster::features::LINK_VERSION;
 use coordinator::cluster::links::{Link, MirrorState};
 use coordinator::config::Config;
 use coordinator::controller::{
-    AlteredMirrors, LinkChange, Refusal, Reply, Request, SourceTopic, Transition, Why,
+    AlteredMirrors, LinkChange, Refusal, RefusalKind, Reply, Request, SourceTopic, Transition,
 };
 use coordinator::records::snapshot;
 use engine::ids::{LeaderEpoch, Offset, TopicId};
@@ -50,7 +50,7 @@ pub fn alter(alone: &mut Alone, change: LinkChange) -> Result<AlteredMirrors, Re
     }
 }
 
-fn refusal(alone: &mut Alone, change: LinkChange) -> Option<Why> {
+fn refusal(alone: &mut Alone, change: LinkChange) -> Option<RefusalKind> {
     let first = |all: AlteredMirrors| all.into_iter().find_map(|(_, result)| result.err());
     alter(alone, change).map_or_else(Some, first).map(|refusal| refusal.why)
 }
@@ -72,7 +72,10 @@ fn links_wait_for_their_feature() {
     let (mut alone, mut old) = (Alone::new(Config::default(), 1), registration(1));
     old.features.remove(LINK_VERSION);
     alone.join(old);
-    assert_eq!(refusal(&mut alone, LinkChange::Create(link())), Some(Why::FeatureUnsupported));
+    assert_eq!(
+        refusal(&mut alone, LinkChange::Create(link())),
+        Some(RefusalKind::FeatureUnsupported)
+    );
 }
 
 #[test]
@@ -96,7 +99,7 @@ fn a_mirror_follows_only_its_own_source() {
     assert!(refusal(&mut alone, mirror_of("local", 2, 1)).is_some(), "a local topic has the name");
     assert!(refusal(&mut alone, mirror_of("__consumer_offsets", 2, 1)).is_some());
     assert!(refusal(&mut alone, mirror_of("t", 2, 2)).is_some(), "the source has another id");
-    assert_eq!(alone.widen(more("t", 2)), Some(Why::PartitionsInvalid));
+    assert_eq!(alone.widen(more("t", 2)), Some(RefusalKind::PartitionsInvalid));
     assert_eq!(refusal(&mut alone, mirror_of("t", 1, 2)), None);
     assert_eq!(alone.partition("t", 1).leader_epoch, LeaderEpoch(1 << 24));
     assert!(refusal(&mut alone, LinkChange::Delete).is_some(), "it has a mirror");
@@ -110,7 +113,7 @@ fn a_promotion_is_final_and_begins_an_epoch() {
     let mut alone = with_mirror();
     assert!(refusal(&mut alone, to(Promoted, Some(0))).is_some(), "it was not drained");
     assert_eq!(refusal(&mut alone, to(Promoting, None)), None);
-    assert_eq!(refusal(&mut alone, to(Failed, Some(0))), Some(Why::InvalidUpdateVersion));
+    assert_eq!(refusal(&mut alone, to(Failed, Some(0))), Some(RefusalKind::InvalidUpdateVersion));
     assert!(refusal(&mut alone, to(Promoted, None)).is_some());
     assert_eq!(refusal(&mut alone, to(Promoted, Some(1))), None);
     assert_eq!(alone.partition("t", 0).leader_epoch, LeaderEpoch((1 << 24) + 1));
@@ -144,6 +147,6 @@ fn a_stored_login_goes_to_no_other_address() {
     };
     let mut alone = with_mirror();
     assert_eq!(refusal(&mut alone, update("old:9092", b"")), None);
-    assert_eq!(refusal(&mut alone, update("other:9092", b"")), Some(Why::RequestInvalid));
+    assert_eq!(refusal(&mut alone, update("other:9092", b"")), Some(RefusalKind::RequestInvalid));
     assert_eq!(refusal(&mut alone, update("other:9092", b"sasl.password=own")), None);
 }

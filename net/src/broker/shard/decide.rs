@@ -1,6 +1,6 @@
 //! Clients' requests that the controller decides.
 
-use coordinator::controller::{Reply, Request, Why};
+use coordinator::controller::{RefusalKind, Reply, Request};
 use engine::time::Instant;
 
 use crate::broker::admission::queues::Work;
@@ -56,7 +56,9 @@ fn limit_in(reply: &Reply) -> Option<Limit> {
         _ => return None,
     };
     let is_named = |setting| {
-        refusals.iter().any(|it| it.why == Why::LimitReached && it.message.contains(setting))
+        refusals
+            .iter()
+            .any(|it| it.why == RefusalKind::LimitReached && it.message.contains(setting))
     };
     [Limit::Topics, Limit::Partitions]
         .into_iter()

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinator::cluster::{self, PartitionEpoch};
-use coordinator::controller::{IsrChange, Refusal, Reply, Request, Why};
+use coordinator::controller::{IsrChange, Refusal, RefusalKind, Reply, Request};
 use coordinator::image::Image;
 use engine::env::{Env, Queue};
 use engine::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
@@ -175,8 +175,8 @@ fn isr_answer(id: TopicPartition, answer: Result<cluster::Partition, Refusal>) -
         Err(refusal) => {
             tracing::debug!(%id, why = refusal.message, "an in-sync set was not changed");
             match refusal.why {
-                Why::IneligibleReplica => IsrAnswer::Ineligible,
-                Why::NotController => IsrAnswer::Unknown,
+                RefusalKind::IneligibleReplica => IsrAnswer::Ineligible,
+                RefusalKind::NotController => IsrAnswer::Unknown,
                 _ => IsrAnswer::Stale,
             }
         }
