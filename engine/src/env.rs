@@ -33,7 +33,7 @@ pub mod sim;
 pub use memory::keep_heap_off_huge_pages;
 pub use piece::{Gone, Piece, Region, Slice};
 pub use pool::Pool;
-pub use trouble::{ErrorClass, is_unreadable, patiently};
+pub use trouble::{ErrorClass, is_unreadable, retry_on_emfile};
 
 /// Alignment, in bytes, of the position, the length and the memory of a write to a file that bypasses
 /// the page cache.

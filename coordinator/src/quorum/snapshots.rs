@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use engine::crc::crc32c;
-use engine::env::{Env, File, Open, patiently};
+use engine::env::{Env, File, Open, retry_on_emfile};
 use engine::mutants::is_active;
 use openraft::async_runtime::Mutex;
 
@@ -129,7 +129,7 @@ impl<E: Env> Snapshots<E> {
             None => self.write_beside(UNFINISHED, &encode(meta, body)).await?,
         };
         env.rename(&whole, &path).await?;
-        patiently(env, async || env.sync_dir(dir).await).await?;
+        retry_on_emfile(env, async || env.sync_dir(dir).await).await?;
         self.prune().await
     }
 
@@ -185,7 +185,8 @@ impl<E: Env> Snapshots<E> {
     /// Where the snapshots that are there end, in order.
     async fn ends(&self) -> io::Result<Vec<u64>> {
         let inner = &self.0;
-        let entries = patiently(&inner.env, async || inner.env.list(&inner.dir).await).await?;
+        let entries =
+            retry_on_emfile(&inner.env, async || inner.env.list(&inner.dir).await).await?;
         let number = |name: &str| name.strip_prefix(PREFIX)?.parse::<u64>().ok();
         let mut ends: Vec<u64> = entries.iter().filter_map(|e| number(&e.name)).collect();
         ends.sort_unstable();
@@ -198,7 +199,7 @@ impl<E: Env> Snapshots<E> {
 
     async fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let env = &self.0.env;
-        let file = patiently(env, async || env.open_file(path, Open::Read).await).await?;
+        let file = retry_on_emfile(env, async || env.open_file(path, Open::Read).await).await?;
         let len = file.size().await?;
         if len > SNAPSHOT_BYTES_MAX {
             return Err(io::ErrorKind::FileTooLarge.into());
@@ -218,7 +219,7 @@ impl<E: Env> Snapshots<E> {
     async fn write(&self, path: &Path, bytes: &[u8], sync: bool) -> io::Result<()> {
         let env = &self.0.env;
         env.remove_if_there(path).await?;
-        let file = patiently(env, async || env.open_file(path, Open::Create).await).await?;
+        let file = retry_on_emfile(env, async || env.open_file(path, Open::Create).await).await?;
         for (at, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
             file.write_at(piece.to_vec(), (at * PIECE_BYTES) as u64).await?;
         }

@@ -45,7 +45,10 @@ pub fn is_unreadable(error: &io::Error) -> bool {
 
 /// Retries `what` until the process has a descriptor for it. Not for maintenance that frees
 /// descriptors.
-pub async fn patiently<E: Env, T>(env: &E, what: impl AsyncFn() -> io::Result<T>) -> io::Result<T> {
+pub async fn retry_on_emfile<E: Env, T>(
+    env: &E,
+    what: impl AsyncFn() -> io::Result<T>,
+) -> io::Result<T> {
     loop {
         match what().await {
             Err(error) if ErrorClass::of(&error) == ErrorClass::Descriptors => {

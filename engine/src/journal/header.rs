@@ -94,8 +94,10 @@ impl<E: Env> HeaderFile<E> {
         let mut header = self.stored.get();
         assert!(number >= header.live_from[kind as usize], "no frame comes back");
         header.live_from[kind as usize] = number;
-        insist(&self.env, async || self.created_file().write_synced(header.encode(), 0).await)
-            .await?;
+        retry_on_enospc(&self.env, async || {
+            self.created_file().write_synced(header.encode(), 0).await
+        })
+        .await?;
         self.stored.set(header);
         Ok(())
     }
@@ -104,12 +106,12 @@ impl<E: Env> HeaderFile<E> {
     pub async fn remove(&self) -> io::Result<()> {
         let Some(path) = self.path.take() else { return Ok(()) };
         self.env.remove(&path).await?;
-        insist(&self.env, async || self.env.sync_dir(&self.dir).await).await
+        retry_on_enospc(&self.env, async || self.env.sync_dir(&self.dir).await).await
     }
 }
 
 /// Repeats a step until it has what it needs. On a copy-on-write file system even an overwrite needs space.
-pub(super) async fn insist<E: Env, T>(
+pub(super) async fn retry_on_enospc<E: Env, T>(
     env: &E,
     step: impl AsyncFn() -> io::Result<T>,
 ) -> io::Result<T> {

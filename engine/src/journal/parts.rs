@@ -19,7 +19,7 @@ use futures_lite::future::or;
 
 use super::Registration;
 use super::frame::Kind;
-use super::header::{RETRY_PAUSE, insist};
+use super::header::{RETRY_PAUSE, retry_on_enospc};
 use super::wal::Wal;
 use crate::disk::ROOMY_BYTES;
 use crate::env::memory::{HUGE_PAGE_BYTES, Pages};
@@ -231,7 +231,7 @@ async fn create_file<E: Env>(wal: &Wal<E>) -> io::Result<()> {
 async fn remove<E: Env>(wal: &Wal<E>, part: Part<E>) -> io::Result<()> {
     wal.parts.borrow_mut().count -= 1;
     wal.usage.journal.subtract(wal.limits.part_bytes);
-    insist(&wal.env, async || wal.env.remove_if_there(&part.path).await).await?;
+    retry_on_enospc(&wal.env, async || wal.env.remove_if_there(&part.path).await).await?;
     if let Some(file) = Rc::into_inner(part.file) {
         file.close_removed().await;
     }
@@ -287,7 +287,8 @@ pub(super) async fn run<E: Env>(wal: &Wal<E>) -> io::Result<()> {
             }
             Job::Remove(part) => remove(wal, part).await?,
             Job::Wipe(mut part, range) => {
-                insist(&wal.env, async || zero(wal, &part, range.clone(), || false).await).await?;
+                retry_on_enospc(&wal.env, async || zero(wal, &part, range.clone(), || false).await)
+                    .await?;
                 part.leftover = None;
                 if range.start == 0 {
                     (part.used, part.begun) = (0, wal.env.now());

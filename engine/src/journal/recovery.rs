@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::DIR;
 use super::frame::{Header, Kind, OldHeader};
 use super::header::in_use;
-use crate::env::{BLOCK_ALIGN, Entry, Env, File, Open, is_unreadable, patiently};
+use crate::env::{BLOCK_ALIGN, Entry, Env, File, Open, is_unreadable, retry_on_emfile};
 use crate::mutants::{Mutant, StoreMutant, active, is_active};
 
 mod replay;
@@ -193,7 +193,7 @@ impl<E: Env> Unreplayed<'_, E> {
     }
 
     async fn lock(&self, path: &Path) -> io::Result<E::File> {
-        let file = patiently(self.env, || self.env.open_file(path, Open::Write)).await?;
+        let file = retry_on_emfile(self.env, || self.env.open_file(path, Open::Write)).await?;
         for _ in 0..LOCK_PAUSES_MAX {
             if file.try_lock() {
                 return Ok(file);

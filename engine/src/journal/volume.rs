@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::header::HeaderFile;
 use crate::disk::Disk;
-use crate::env::{Env, File, Queue, Unsynced, patiently};
+use crate::env::{Env, File, Queue, Unsynced, retry_on_emfile};
 use crate::mutants::{StoreMutant, is_active};
 use crate::time::Instant;
 use crate::wait::Watch;
@@ -87,7 +87,7 @@ impl<E: Env> VolumeFlushes<E> {
 
     async fn flush_once(&self) -> io::Result<()> {
         let HeaderFile { env, data, .. } = &*self.header;
-        patiently(env, || env.sync_volume(data)).await?;
+        retry_on_emfile(env, || env.sync_volume(data)).await?;
         // XFS empties the device's cache only if it has metadata to commit, and a direct overwrite may leave none.
         self.header.created_file().sync_first().await
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures_lite::future;
 
 use super::frame::{Entry, HEAD_BYTES, Head, Kind, begin_entry, entry_bytes};
-use super::header::{HeaderFile, insist};
+use super::header::{HeaderFile, retry_on_enospc};
 use super::parts::{self, Parts};
 use super::volume::VolumeFlushes;
 use super::{At, Device, Limits, Registration, Sizes, checkpointer};
@@ -238,7 +238,7 @@ impl<E: Env> Wal<E> {
                 frame.is_synced |= !is_active(StoreMutant::ForgetUnsynced);
                 Ok(frame.number)
             };
-            let number = insist(&self.env, queue).await?;
+            let number = retry_on_enospc(&self.env, queue).await?;
             self.hurried.raise(number);
             let failed = |_| io::Error::other("the journal has failed");
             self.written.reach(number).await.map_err(failed)?;
@@ -348,7 +348,7 @@ impl<E: Env> Wal<E> {
             }
             false => file.write_at(bytes.clone(), pos).await,
         };
-        insist(&self.env, write).await?;
+        retry_on_enospc(&self.env, write).await?;
         self.disk.ensure_sound()
     }
 

@@ -151,7 +151,7 @@ impl<E: Env> Inner<E> {
         for _ in 0..2 {
             checkpoint.sequence = self.checkpoint.get().sequence + 1;
             let put_bytes = self.checkpoint.get().put_bytes;
-            self.patiently(async || self.store(&checkpoint, put_bytes).await).await?;
+            self.retry_on_emfile(async || self.store(&checkpoint, put_bytes).await).await?;
         }
         Ok(())
     }
@@ -260,7 +260,7 @@ impl<E: Env> Inner<E> {
     pub(super) async fn replay_producers(&self, end: Offset) -> Result<Producers, ReadError> {
         let read =
             async || Checkpoint::read_up_to(&self.env, &self.dir, self.identity, end.value()).await;
-        let checkpoint = self.patiently(read).await?;
+        let checkpoint = self.retry_on_emfile(read).await?;
         let (limits, segments) = {
             let state = self.state.borrow();
             let segments: Vec<_> = state.segments.iter().cloned().collect();
@@ -279,7 +279,7 @@ impl<E: Env> Inner<E> {
             if next <= producers.end() || segment.base >= end {
                 continue;
             }
-            self.patiently(async || self.file_to_read(segment).await).await?;
+            self.retry_on_emfile(async || self.file_to_read(segment).await).await?;
             // Compaction may have rewritten the segment since the checkpoint.
             let is_intact = self.state.borrow().holes.below <= segment.base;
             let resume =

@@ -120,8 +120,8 @@ impl<E: Env> Inner<E> {
         }
         let [from, to] = [&*self.dir, &*copy.dir].map(|dir| log_path(dir, segment.base));
         let moved = async {
-            self.insist(async || self.env.rename(&from, &to).await).await?;
-            self.patiently(async || self.env.sync_dir(&copy.dir).await).await
+            self.retry_on_enospc(async || self.env.rename(&from, &to).await).await?;
+            self.retry_on_emfile(async || self.env.sync_dir(&copy.dir).await).await
         };
         match moved.await {
             // An operator has discarded the copy already.

@@ -86,7 +86,7 @@ impl<E: Env> Inner<E> {
 
     /// Removes the markers, once both checkpoint files have the start.
     pub(super) async fn unmark_start(&self, _turn: &SemaphorePermit) -> io::Result<()> {
-        self.patiently(async || remove_markers(&self.env, &self.dir).await).await?;
+        self.retry_on_emfile(async || remove_markers(&self.env, &self.dir).await).await?;
         let marked_start = Offset::ZERO;
         self.checkpoint.update(|stored| CheckpointState { marked_start, ..stored });
         Ok(())

@@ -30,7 +30,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use super::{Inner, Mutant, Status};
-use crate::env::{Entry, Env, Queue, patiently};
+use crate::env::{Entry, Env, Queue, retry_on_emfile};
 use crate::ids::Offset;
 use crate::mutants::is_active;
 use crate::segment::{Anew, Segment, Stage, index_path, log_path, parse_log_name};
@@ -135,21 +135,21 @@ impl<E: Env> Inner<E> {
         self.sync_names().await?;
         if files.len() > 1 {
             for &file in &files[1..] {
-                self.insist(async || {
+                self.retry_on_enospc(async || {
                     self.rename(Anew { end: first.end, stage: Stage::Cleaned, ..file }, file).await
                 })
                 .await?;
             }
             self.sync_names().await?;
-            self.insist(async || self.rename(first, files[0]).await).await?;
+            self.retry_on_enospc(async || self.rename(first, files[0]).await).await?;
             self.sync_names().await?;
         } else if is_active(Mutant::SwapForwards) {
             return self.take_place_forwards(old, first).await;
         }
         for &file in files {
             make_place(&self.env, &self.dir, file, old.iter().map(|it| it.base)).await?;
-            self.insist(async || take_place(&self.env, &self.dir, file).await).await?;
-            patiently(&self.env, async || self.env.sync_dir(&self.dir).await).await?;
+            self.retry_on_enospc(async || take_place(&self.env, &self.dir, file).await).await?;
+            retry_on_emfile(&self.env, async || self.env.sync_dir(&self.dir).await).await?;
         }
         Ok(())
     }
@@ -194,7 +194,7 @@ async fn make_place<E: Env>(
         env.maybe_yield().await;
     }
     if some {
-        patiently(env, async || env.sync_dir(dir).await).await?;
+        retry_on_emfile(env, async || env.sync_dir(dir).await).await?;
     }
     env.remove_if_there(&index_path(dir, file.base)).await
 }
@@ -232,7 +232,7 @@ pub(super) async fn finish_swaps<E: Env>(
             let old = entries.iter().filter_map(|entry| parse_log_name(&entry.name));
             make_place(env, dir, file, old).await?;
             take_place(env, dir, file).await?;
-            patiently(env, async || env.sync_dir(dir).await).await?;
+            retry_on_emfile(env, async || env.sync_dir(dir).await).await?;
         }
     }
     for file in at(Stage::Cleaned) {

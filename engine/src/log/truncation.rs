@@ -415,8 +415,8 @@ impl<E: Env> Inner<E> {
         let made = async {
             self.remove_indexes(&gone).await?;
             self.remove_from_the_end(&gone, copy).await?;
-            self.insist(async || self.store_both(turn, anew.clone()).await).await?;
-            self.insist(async || segment.create(&self.env, &self.dir).await).await?;
+            self.retry_on_enospc(async || self.store_both(turn, anew.clone()).await).await?;
+            self.retry_on_enospc(async || segment.create(&self.env, &self.dir).await).await?;
             *segment.index.borrow_mut() = Some(Index::new(self.interval()));
             self.sync_names().await
         };

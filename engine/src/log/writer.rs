@@ -17,7 +17,7 @@ use zerocopy::IntoBytes;
 use super::{AppendError, Durability, Inner, Mutant, State, Status};
 use crate::batch::{Checked, Header, Stamp};
 use crate::disk::{DECISION_PERCENT, EMPTY_MARKER_PERCENT, MARKER_PERCENT, blocks_added};
-use crate::env::{Env, ErrorClass, Queue, Unsynced, patiently};
+use crate::env::{Env, ErrorClass, Queue, Unsynced, retry_on_emfile};
 use crate::epochs::TooManyEpochs;
 use crate::ids::Offset;
 use crate::journal::{At, Kind};
@@ -256,7 +256,7 @@ impl<E: Env> Inner<E> {
 
     /// The segment's file; waits while the process has no descriptor for it.
     pub(super) async fn patient_file(&self, segment: &Segment<E>) -> io::Result<Rc<E::File>> {
-        self.patiently(async || segment.file(&self.env, &self.dir).await).await
+        self.retry_on_emfile(async || segment.file(&self.env, &self.dir).await).await
     }
 
     /// Makes the names in the log's directory durable; waits likewise.
@@ -264,11 +264,11 @@ impl<E: Env> Inner<E> {
         if is_active(Mutant::ForgetDirSync) {
             return Ok(());
         }
-        self.patiently(async || self.journal().sync(&[Unsynced::Dir(&self.dir)]).await).await
+        self.retry_on_emfile(async || self.journal().sync(&[Unsynced::Dir(&self.dir)]).await).await
     }
 
     /// Retries `what` until there is a descriptor for it, or the log has ended.
-    pub(super) async fn patiently<T>(
+    pub(super) async fn retry_on_emfile<T>(
         &self,
         what: impl AsyncFn() -> io::Result<T>,
     ) -> io::Result<T> {
@@ -280,13 +280,16 @@ impl<E: Env> Inner<E> {
             }
             done => done,
         };
-        patiently(&self.env, once).await
+        retry_on_emfile(&self.env, once).await
     }
 
     /// The same for a step after a point of no return. It also waits for space: a full volume is no failed device.
-    pub(super) async fn insist<T>(&self, what: impl AsyncFn() -> io::Result<T>) -> io::Result<T> {
+    pub(super) async fn retry_on_enospc<T>(
+        &self,
+        what: impl AsyncFn() -> io::Result<T>,
+    ) -> io::Result<T> {
         loop {
-            match self.patiently(&what).await {
+            match self.retry_on_emfile(&what).await {
                 Err(error) if ErrorClass::of(&error) == ErrorClass::Full => {}
                 done => return done,
             }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use engine::env::{BLOCK_ALIGN, Env, ErrorClass, File, Open, patiently};
+use engine::env::{BLOCK_ALIGN, Env, ErrorClass, File, Open, retry_on_emfile};
 use engine::mutants::{active, is_active};
 
 use super::super::facts::Facts;
@@ -170,7 +170,8 @@ impl<E: Env> Writer<E> {
         }
         self.env.remove_if_there(&path).await?;
         let file =
-            patiently(&self.env, async || self.env.open_file(&path, Open::Create).await).await?;
+            retry_on_emfile(&self.env, async || self.env.open_file(&path, Open::Create).await)
+                .await?;
         let mut segment: Segment<E> = Segment { first, path, file, len: 0, placed: Vec::new() };
         grow(&mut segment, 1).await?;
         segment.file.sync_first().await?;
@@ -180,7 +181,7 @@ impl<E: Env> Writer<E> {
     }
 
     async fn sync_names(&self) -> io::Result<()> {
-        patiently(&self.env, async || self.env.sync_dir(&self.dir).await).await
+        retry_on_emfile(&self.env, async || self.env.sync_dir(&self.dir).await).await
     }
 
     /// Removes all entries from index `end` on.

@@ -10,7 +10,7 @@ use futures_lite::future::try_zip;
 use super::super::frame::{Entry, HEAD_BYTES, entries};
 use super::Replayed;
 use super::scan::Found;
-use crate::env::{Env, File, Open, Slice, is_unreadable, patiently};
+use crate::env::{Env, File, Open, Slice, is_unreadable, retry_on_emfile};
 use crate::ids::Offset;
 use crate::mutants::{StoreMutant, is_active};
 use crate::segment::log_path;
@@ -88,7 +88,7 @@ async fn restore<E: Env>(
     path: &Path,
     mut pieces: &[Piece<'_>],
 ) -> io::Result<u64> {
-    let file = match patiently(env, || env.open_file(path, Open::Write)).await {
+    let file = match retry_on_emfile(env, || env.open_file(path, Open::Write)).await {
         // The segment was deleted, or its name was not durable and its batches were never
         // reported as synced.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),

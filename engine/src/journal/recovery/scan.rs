@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use super::super::frame::{Entry, HEAD_BYTES, Head, Header, Kind, OldHeader, entries};
-use crate::env::{BLOCK_ALIGN, Env, File, Open, Slice, is_unreadable, patiently};
+use crate::env::{BLOCK_ALIGN, Env, File, Open, Slice, is_unreadable, retry_on_emfile};
 use crate::ids::Offset;
 use crate::mutants::{Mutant, active};
 
@@ -73,7 +73,7 @@ pub(super) async fn parts<E: Env>(
     let (mut found, live_from) = (Found::new(), header.live_from[kind as usize]);
     let head_at = |bytes: &[u8]| Head::peek(bytes).filter(|head| head.session == header.session);
     for (path, len) in parts {
-        let file = Rc::new(patiently(env, || env.open_file(path, Open::Read)).await?);
+        let file = Rc::new(retry_on_emfile(env, || env.open_file(path, Open::Read)).await?);
         // A synced part is written from its start, so an old first frame means that it is free.
         if let Some(first) = head_at(&salvage::<E>(&file, BLOCK_ALIGN).await?.0)
             && kind == Kind::Synced

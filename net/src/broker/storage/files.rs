@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use engine::env::{Env, patiently};
+use engine::env::{Env, retry_on_emfile};
 use engine::ids::{LeaderEpoch, Offset, PartitionIndex};
 
 /// The name of a partition's directory while its files are being removed.
@@ -78,7 +78,7 @@ pub(crate) async fn keep_as<E: Env>(
 
 /// The bytes of a directory's files, if it is there.
 pub(crate) async fn size<E: Env>(env: &E, dir: &Path) -> io::Result<Option<u64>> {
-    match patiently(env, async || env.list(dir).await).await {
+    match retry_on_emfile(env, async || env.list(dir).await).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         entries => Ok(Some(entries?.iter().map(|it| it.len).sum())),
     }
@@ -91,7 +91,7 @@ async fn rename<E: Env>(env: &E, from: &Path, to: &Path) -> io::Result<()> {
         renamed => renamed?,
     }
     let Some(above) = from.parent() else { return Ok(()) };
-    patiently(env, async || env.sync_dir(above).await).await
+    retry_on_emfile(env, async || env.sync_dir(above).await).await
 }
 
 #[cfg(test)]

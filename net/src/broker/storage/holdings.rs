@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use engine::batch::{Batch, HEADER_BYTES, Header};
-use engine::env::{BLOCK_ALIGN, Env, File, Open, Slice, is_unreadable, patiently};
+use engine::env::{BLOCK_ALIGN, Env, File, Open, Slice, is_unreadable, retry_on_emfile};
 use engine::ids::Offset;
 use engine::segment::{log_path, parse_log_name};
 
@@ -26,7 +26,7 @@ pub(crate) struct Holdings {
 impl Holdings {
     /// Lists the segments. A missing directory has none.
     pub async fn of<E: Env>(env: &E, dir: &Path) -> io::Result<Holdings> {
-        let entries = match patiently(env, async || env.list(dir).await).await {
+        let entries = match retry_on_emfile(env, async || env.list(dir).await).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             entries => entries?,
         };
@@ -125,7 +125,7 @@ async fn walk<E: Env>(
     mut visit: impl FnMut(&Batch<'_>) -> bool,
 ) -> io::Result<()> {
     let path = log_path(dir, segment.start);
-    let file = patiently(env, || env.open_file(&path, Open::Read)).await?;
+    let file = retry_on_emfile(env, || env.open_file(&path, Open::Read)).await?;
     let (len, mut pos) = (file.size().await?, 0);
     let mut wanted = WINDOW_BYTES;
     while pos + HEADER_BYTES as u64 <= len {

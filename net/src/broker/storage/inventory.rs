@@ -13,7 +13,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use engine::env::{Env, File, Open, Unsynced, patiently};
+use engine::env::{Env, File, Open, Unsynced, retry_on_emfile};
 use engine::ids::{TopicId, TopicPartition};
 use engine::log::Shared;
 
@@ -114,7 +114,7 @@ pub(crate) async fn add<E: Env>(
     id: TopicPartition,
 ) -> io::Result<()> {
     let path = path(data, id.topic);
-    patiently(env, async || {
+    retry_on_emfile(env, async || {
         let space = env.space(data).await?;
         if space.usable_bytes < space.reserved_bytes() / 2 {
             return Err(io::ErrorKind::StorageFull.into());
@@ -135,7 +135,7 @@ pub(crate) async fn remove<E: Env>(
     data: &Path,
     id: TopicPartition,
 ) -> io::Result<()> {
-    patiently(env, async || {
+    retry_on_emfile(env, async || {
         let Some(file) = open_if_listed(env, data, id, Open::Write).await? else { return Ok(()) };
         store(env, shared, &file, id, 0).await
     })

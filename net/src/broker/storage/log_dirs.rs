@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coordinator::image::Image;
 use engine::config::LogConfig;
-use engine::env::{Env, ErrorClass, Space, patiently};
+use engine::env::{Env, ErrorClass, Space, retry_on_emfile};
 use engine::histogram::Histogram;
 use engine::ids::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use engine::iosched::Totals;
@@ -594,7 +594,8 @@ impl<E: Env> Stores<E> {
         let Some(own) = self.place(id) else { return Ok(()) };
         let path = |at: usize| &self.dirs.all[at].path;
         let add = async || {
-            patiently(env, async || self.extents[own].clear(env, path(own), id).await).await?;
+            retry_on_emfile(env, async || self.extents[own].clear(env, path(own), id).await)
+                .await?;
             inventory::add(env, self.shared(own), path(own), id).await
         };
         if listed.contains(&own) || self.checked(own, add().await)?.is_some() {
