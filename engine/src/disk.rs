@@ -62,7 +62,7 @@ struct DiskState {
 /// The facts about a log directory's volume that all shards share.
 #[derive(Default, Debug)]
 pub struct Volume {
-    /// The sums of all [`Promise`]s.
+    /// The sums of all [`SpaceReservation`]s.
     promised_bytes: AtomicU64,
     promised_files: AtomicU64,
     /// The room for batches that are appended and not yet written.
@@ -93,11 +93,11 @@ impl Volume {
 }
 
 /// Free bytes and inodes that a log keeps from all appends, because it will need them itself.
-pub(crate) struct Promise(Disk, Cell<(u64, u64)>);
+pub(crate) struct SpaceReservation(Disk, Cell<(u64, u64)>);
 
-impl Promise {
-    pub fn new(disk: &Disk) -> Promise {
-        Promise(disk.clone(), Cell::default())
+impl SpaceReservation {
+    pub fn new(disk: &Disk) -> SpaceReservation {
+        SpaceReservation(disk.clone(), Cell::default())
     }
 
     pub fn set(&self, (bytes, files): (u64, u64)) {
@@ -115,7 +115,7 @@ impl Promise {
     }
 }
 
-impl Drop for Promise {
+impl Drop for SpaceReservation {
     fn drop(&mut self) {
         self.set((0, 0));
     }

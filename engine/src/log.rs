@@ -34,7 +34,7 @@ use derive_where::derive_where;
 
 use crate::batch::{Checked, Stamp, TimestampType};
 use crate::config::LogConfig;
-use crate::disk::Promise;
+use crate::disk::SpaceReservation;
 use crate::env::{Env, Queue};
 use crate::epochs::{Epochs, TooManyEpochs};
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
@@ -265,7 +265,7 @@ pub(crate) struct Inner<E: Env> {
     /// The state at the last checkpoint.
     pub checkpoint: Cell<CheckpointState>,
     /// The room for the next checkpoint in both slots.
-    pub promise: Promise,
+    pub promise: SpaceReservation,
     /// One task at a time writes a checkpoint, or removes or replaces segments.
     pub checkpoint_turns: Semaphore,
     /// Rises while the task that has that turn waits for room, or the writer for a repair.

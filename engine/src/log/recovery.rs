@@ -34,7 +34,7 @@ use super::{CheckpointState, Inner, Log, Mutant, Shared, State, WritePath};
 use crate::batch::Batch;
 use crate::checkpoint::{Checkpoint, SLOTS, Slots};
 use crate::config::LogConfig;
-use crate::disk::Promise;
+use crate::disk::SpaceReservation;
 use crate::env::{Entry, Env, ErrorClass, File, Unsynced, is_unreadable};
 use crate::epochs::Epochs;
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
@@ -319,7 +319,7 @@ impl<E: Env> Log<E> {
             state: state.into(),
             checkpoint: checkpoint.into(),
             committed: committed.into(),
-            promise: Promise::new(&shared.disk),
+            promise: SpaceReservation::new(&shared.disk),
             checkpoint_turns: Semaphore::default(),
             waits_for_room: Watch::new(0),
             has_changed: false.into(),
