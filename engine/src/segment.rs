@@ -320,7 +320,7 @@ pub(crate) fn index_path(dir: &Path, base: Offset) -> PathBuf {
 /// A file of segments that were compacted, which is to take the place of those that begin at or
 /// after `base` and end at or before `end`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Anew {
+pub(crate) struct SwapFile {
     pub base: Offset,
     pub end: Offset,
     pub stage: Stage,
@@ -337,7 +337,7 @@ pub(crate) enum Stage {
     Swap,
 }
 
-impl Anew {
+impl SwapFile {
     pub fn path(self, dir: &Path) -> PathBuf {
         let suffix = match self.stage {
             Stage::Cleaned => "cleaned",
@@ -349,7 +349,7 @@ impl Anew {
     }
 
     /// Parses a file name of this kind.
-    pub fn parse(name: &str) -> Option<Anew> {
+    pub fn parse(name: &str) -> Option<SwapFile> {
         let (stem, suffix) = name.split_once('.')?;
         let stage = match suffix {
             "cleaned" => Stage::Cleaned,
@@ -359,7 +359,7 @@ impl Anew {
         };
         let (base, end) = stem.split_once('-')?;
         let (base, end) = (parse_offset(base)?, parse_offset(end)?);
-        Some(Anew { base, end, stage })
+        Some(SwapFile { base, end, stage })
     }
 }
 

@@ -33,7 +33,7 @@ use super::{Inner, Mutant, Status};
 use crate::env::{Entry, Env, Queue, retry_on_emfile};
 use crate::ids::Offset;
 use crate::mutants::is_active;
-use crate::segment::{Anew, Segment, Stage, index_path, log_path, parse_log_name};
+use crate::segment::{Segment, Stage, SwapFile, index_path, log_path, parse_log_name};
 
 impl<E: Env> Inner<E> {
     /// Replaces the consecutive segments `old` up to `end` with `new`, whose files are complete and synced.
@@ -75,15 +75,18 @@ impl<E: Env> Inner<E> {
         // Readers continue with the old segments' open descriptors.
         old.iter().for_each(|segment| segment.replaced.set(true));
         let ends = new.iter().skip(1).map(|next| next.base).chain([end]);
-        let files =
-            new.iter().zip(ends).map(|(it, end)| Anew { base: it.base, end, stage: Stage::Swap });
+        let files = new.iter().zip(ends).map(|(it, end)| SwapFile {
+            base: it.base,
+            end,
+            stage: Stage::Swap,
+        });
         let files: Vec<_> = files.collect();
         let stage = match files.len() {
             1 => Stage::Swap,
             _ if is_active(Mutant::SplitUnannounced) => Stage::Cleaned,
             _ => Stage::Split,
         };
-        let first = Anew { stage, end, ..files[0] };
+        let first = SwapFile { stage, end, ..files[0] };
         if let Err(error) = self.announce(old, first).await {
             old.iter().for_each(|segment| segment.replaced.set(false));
             return Err(error);
@@ -114,7 +117,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Gives the first new file the name `first`. After an error the log goes on with its old segments.
-    async fn announce(&self, old: &[Rc<Segment<E>>], first: Anew) -> io::Result<()> {
+    async fn announce(&self, old: &[Rc<Segment<E>>], first: SwapFile) -> io::Result<()> {
         for segment in old {
             self.patient_file(segment).await?;
         }
@@ -122,21 +125,22 @@ impl<E: Env> Inner<E> {
         for segment in old {
             self.env.remove_if_there(&index_path(&self.dir, segment.base)).await?;
         }
-        self.rename(Anew { stage: Stage::Cleaned, ..first }, first).await
+        self.rename(SwapFile { stage: Stage::Cleaned, ..first }, first).await
     }
 
     /// Does the remaining steps. After an error only opening the log can finish or undo them.
     async fn carry_out(
         &self,
         old: &[Rc<Segment<E>>],
-        first: Anew,
-        files: &[Anew],
+        first: SwapFile,
+        files: &[SwapFile],
     ) -> io::Result<()> {
         self.sync_names().await?;
         if files.len() > 1 {
             for &file in &files[1..] {
                 self.retry_on_enospc(async || {
-                    self.rename(Anew { end: first.end, stage: Stage::Cleaned, ..file }, file).await
+                    self.rename(SwapFile { end: first.end, stage: Stage::Cleaned, ..file }, file)
+                        .await
                 })
                 .await?;
             }
@@ -154,12 +158,12 @@ impl<E: Env> Inner<E> {
         Ok(())
     }
 
-    async fn rename(&self, from: Anew, to: Anew) -> io::Result<()> {
+    async fn rename(&self, from: SwapFile, to: SwapFile) -> io::Result<()> {
         self.env.rename(&from.path(&self.dir), &to.path(&self.dir)).await
     }
 
     /// [`Mutant::SwapForwards`].
-    async fn take_place_forwards(&self, old: &[Rc<Segment<E>>], file: Anew) -> io::Result<()> {
+    async fn take_place_forwards(&self, old: &[Rc<Segment<E>>], file: SwapFile) -> io::Result<()> {
         self.env.rename(&file.path(&self.dir), &log_path(&self.dir, file.base)).await?;
         self.env.sync_dir(&self.dir).await?;
         for segment in &old[1..] {
@@ -183,7 +187,7 @@ impl<E: Env> Inner<E> {
 async fn make_place<E: Env>(
     env: &E,
     dir: &Path,
-    file: Anew,
+    file: SwapFile,
     old: impl Iterator<Item = Offset>,
 ) -> io::Result<()> {
     let mut others = old.filter(|&base| base > file.base && base < file.end).peekable();
@@ -200,7 +204,7 @@ async fn make_place<E: Env>(
 }
 
 /// Names `file` as a segment.
-async fn take_place<E: Env>(env: &E, dir: &Path, file: Anew) -> io::Result<()> {
+async fn take_place<E: Env>(env: &E, dir: &Path, file: SwapFile) -> io::Result<()> {
     env.rename(&file.path(dir), &log_path(dir, file.base)).await
 }
 
@@ -211,7 +215,7 @@ pub(super) async fn finish_swaps<E: Env>(
     dir: &Path,
     entries: Vec<Entry>,
 ) -> io::Result<Vec<Entry>> {
-    let files: Vec<_> = entries.iter().filter_map(|entry| Anew::parse(&entry.name)).collect();
+    let files: Vec<_> = entries.iter().filter_map(|entry| SwapFile::parse(&entry.name)).collect();
     if files.is_empty() {
         return Ok(entries);
     }

@@ -14,7 +14,7 @@ use crate::mutants::is_active;
 use crate::segment::index::Index;
 use crate::segment::markers::Ended;
 use crate::segment::offset_gaps::{KnownGaps, OffsetGaps};
-use crate::segment::{Anew, Segment, Stage};
+use crate::segment::{Segment, Stage, SwapFile};
 use crate::time::Timestamp;
 
 /// Bytes that are written at once.
@@ -72,7 +72,7 @@ impl<'a, E: Env> Output<'a, E> {
     pub async fn abandon(self) -> io::Result<()> {
         drop(self.last.open);
         for base in self.full.iter().map(|it| it.base).chain([self.last.base]) {
-            let file = Anew { base, end: self.span.end, stage: Stage::Cleaned };
+            let file = SwapFile { base, end: self.span.end, stage: Stage::Cleaned };
             self.log.env.remove_if_there(&file.path(&self.log.dir)).await?;
         }
         Ok(())
@@ -97,7 +97,7 @@ struct Part<E: Env> {
 impl<E: Env> Part<E> {
     async fn create(log: &Inner<E>, span: Range<Offset>, interval: u32) -> io::Result<Part<E>> {
         let base = span.start;
-        let path = Anew { base, end: span.end, stage: Stage::Cleaned }.path(&log.dir);
+        let path = SwapFile { base, end: span.end, stage: Stage::Cleaned }.path(&log.dir);
         // An abandoned file may still be there.
         log.env.remove_if_there(&path).await?;
         let open = log.env.open_file(&path, Open::Create).await?;

@@ -19,7 +19,7 @@ use crate::env::{Env, File, Open};
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use crate::log::{Log, Shared};
 use crate::producers::Producers;
-use crate::segment::{Anew, Stage, index_path, log_path, parse_log_name};
+use crate::segment::{Stage, SwapFile, index_path, log_path, parse_log_name};
 use crate::time::Timestamp;
 
 /// Most offsets of one segment.
@@ -136,7 +136,7 @@ impl<E: Env> Audit<'_, E> {
 
     /// Creates a segment, whole or not at all. Opening removes the temporary file that a crash leaves.
     async fn create_segment(&self, offsets: Range<Offset>, bytes: Vec<u8>) -> io::Result<()> {
-        let temporary = Anew { base: offsets.start, end: offsets.end, stage: Stage::Cleaned };
+        let temporary = SwapFile { base: offsets.start, end: offsets.end, stage: Stage::Cleaned };
         let temporary = temporary.path(self.dir);
         let file = self.env.open_file(&temporary, Open::Create).await?;
         if !bytes.is_empty() {
