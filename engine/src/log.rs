@@ -548,8 +548,8 @@ impl<E: Env> Log<E> {
         }
         // A log that never had a record has nothing to recover, and the disk keeps no room for its checkpoints.
         if self.required() != was && self.end() > Offset::ZERO {
-            // Journaled batches may stand between loose ones, and no later batch will ask for a flush.
-            if self.0.state.borrow().progress.is_loose() {
+            // Journaled batches may stand between unjournaled ones, and no later batch will ask for a flush.
+            if self.0.state.borrow().progress.is_unjournaled() {
                 self.0.start_sync();
             }
             // After a crash, recovery then scans only batches of the new class.
@@ -635,11 +635,11 @@ impl<E: Env> Log<E> {
 
     /// Requests a sync of everything appended so far, and waits for it.
     pub async fn flush(&self) -> Result<(), Closed> {
-        let (end, synced, loose) = {
+        let (end, synced, unjournaled) = {
             let state = self.0.state.borrow();
-            (state.end().value(), state.watches.synced.clone(), state.progress.is_loose())
+            (state.end().value(), state.watches.synced.clone(), state.progress.is_unjournaled())
         };
-        if loose {
+        if unjournaled {
             self.0.start_sync();
         }
         self.hurry();

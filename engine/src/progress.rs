@@ -8,9 +8,9 @@
 //! | the event | the batches are |
 //! |---|---|
 //! | appended | readable |
-//! | bypassed | not in the synced journal, so only a flush makes them durable: they are *loose* |
+//! | bypassed | not in the synced journal, so only a flush makes them durable: they are *unjournaled* |
 //! | buffered | in the buffered journal: *written*, they survive the process |
-//! | journaled | in the synced journal: *synced*, unless a loose batch is ahead of them |
+//! | journaled | in the synced journal: *synced*, unless an unjournaled batch is ahead of them |
 //! | stored | in their segment's file: written |
 //! | flushed | durable in that file: synced |
 //! | truncated | gone from an offset on. Earlier marks then say nothing about offsets |
@@ -62,7 +62,7 @@ pub(crate) struct Progress {
     flushed: Position,
     /// The newest mark that the synced journal or a flush has reported.
     reported: Position,
-    /// The end of the last loose batch.
+    /// The end of the last unjournaled batch.
     bypassed: Position,
     /// A flush was asked for up to here.
     flush_wanted: Position,
@@ -81,11 +81,11 @@ struct Offsets {
     synced: Offset,
     /// The buffered journal has taken the batches below this, though it may not have written them.
     buffering: Offset,
-    /// Durable in the synced journal, except for the loose batches.
+    /// Durable in the synced journal, except for the unjournaled batches.
     journaled: Offset,
     flushed: Offset,
-    /// All loose batches lie in this range.
-    loose: Range<Offset>,
+    /// All unjournaled batches lie in this range.
+    unjournaled: Range<Offset>,
     /// The base offset of the newest segment whose name is durable, and those of its successors.
     named: Offset,
     unnamed: Vec<Offset>,
@@ -101,7 +101,7 @@ impl Offsets {
             buffering: end,
             journaled: end,
             flushed: end,
-            loose: end..end,
+            unjournaled: end..end,
             named: active,
             unnamed: Vec::new(),
         }
@@ -126,8 +126,8 @@ impl Progress {
 
     /// The synced journal does not take the batches from `base` to the end.
     pub fn on_bypassed(&mut self, base: Offset) {
-        let from = if self.is_loose() { self.offsets.loose.start } else { base };
-        (self.offsets.loose, self.bypassed) = (from..self.offsets.end, self.appended);
+        let from = if self.is_unjournaled() { self.offsets.unjournaled.start } else { base };
+        (self.offsets.unjournaled, self.bypassed) = (from..self.offsets.end, self.appended);
         self.assert_order();
     }
 
@@ -224,10 +224,14 @@ impl Progress {
 
     fn on_reported(&mut self, mark: Mark) {
         self.reported = self.reported.max(mark.position);
-        let is_loose = self.is_loose();
-        let Offsets { written, synced, journaled, flushed, loose, unnamed, .. } = &mut self.offsets;
-        let durable =
-            (*flushed).max(if is_loose { loose.start.min(*journaled) } else { *journaled });
+        let is_unjournaled = self.is_unjournaled();
+        let Offsets { written, synced, journaled, flushed, unjournaled, unnamed, .. } =
+            &mut self.offsets;
+        let durable = (*flushed).max(if is_unjournaled {
+            unjournaled.start.min(*journaled)
+        } else {
+            *journaled
+        });
         // A segment whose name may be lost counts for nothing.
         *synced = (*synced).max(unnamed.first().map_or(durable, |base| durable.min(*base)));
         // A replay of the journal also makes up for a kill.
@@ -236,13 +240,14 @@ impl Progress {
 
     #[inline]
     fn assert_order(&self) {
-        let Offsets { end, written, synced, buffering, journaled, flushed, loose, named, .. } =
-            &self.offsets;
+        let Offsets {
+            end, written, synced, buffering, journaled, flushed, unjournaled, named, ..
+        } = &self.offsets;
         let is_ordered = synced <= written
-            && [written, buffering, journaled, flushed, &loose.end, named]
+            && [written, buffering, journaled, flushed, &unjournaled.end, named]
                 .iter()
                 .all(|it| *it <= end)
-            && loose.start <= loose.end
+            && unjournaled.start <= unjournaled.end
             && self.flushed <= self.stored
             && self.stored <= self.requested
             && [self.requested, self.reported, self.bypassed].iter().all(|it| *it <= self.appended);
@@ -321,12 +326,12 @@ impl Progress {
     }
 
     /// Whether there is a batch that only a flush can make durable.
-    pub fn is_loose(&self) -> bool {
-        self.offsets.loose.end > self.offsets.flushed
+    pub fn is_unjournaled(&self) -> bool {
+        self.offsets.unjournaled.end > self.offsets.flushed
     }
 
     /// Whether such a batch is not even in its file.
-    pub fn is_loose_in_cache(&self) -> bool {
+    pub fn is_unjournaled_in_cache(&self) -> bool {
         self.bypassed > self.stored
     }
 

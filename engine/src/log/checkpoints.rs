@@ -170,7 +170,7 @@ impl<E: Env> Inner<E> {
             // The segments that a checkpoint covers may be removed, so none may have a write left.
             self.write_out_unless_full().await?;
             let gone = |_| io::Error::other("the log was truncated before its checkpoint");
-            if self.state.borrow().progress.is_loose() {
+            if self.state.borrow().progress.is_unjournaled() {
                 self.start_sync();
             }
             self.hurry_sync();

@@ -61,13 +61,13 @@ impl<E: Env> Inner<E> {
     fn save_from_kill(&self, mark: Mark) -> impl Future<Output = bool> + use<E> {
         let (log, synced) = (self.strong(), self.state.borrow().watches.synced.clone());
         let is_saved = self.has_reached(Goal::Written, mark);
-        if !is_saved && self.state.borrow().progress.is_loose() {
+        if !is_saved && self.state.borrow().progress.is_unjournaled() {
             self.start_writing();
         }
         async move {
-            let is_loose = log.state.borrow().progress.is_loose();
+            let is_unjournaled = log.state.borrow().progress.is_unjournaled();
             is_saved
-                || !is_loose && synced.reach(mark.end.value()).await.is_ok()
+                || !is_unjournaled && synced.reach(mark.end.value()).await.is_ok()
                 || log.write_back(mark).await.is_ok()
         }
     }

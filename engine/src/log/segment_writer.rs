@@ -192,7 +192,7 @@ impl<E: Env> Inner<E> {
             match state.required() {
                 Durability::Written => output.file.begin_write_back(WRITE_BACK_BYTES),
                 // A flush follows at once.
-                Durability::Synced if state.progress.is_loose() => {}
+                Durability::Synced if state.progress.is_unjournaled() => {}
                 Durability::Synced => {
                     output.file.begin_write_back(self.staggered(WRITE_BACK_SYNCED_BYTES));
                 }

@@ -28,7 +28,7 @@ impl<E: Env> State<E> {
         let progress = &self.progress;
         let is_behind = progress.end().since(progress.synced()) >= self.config.flush_messages
             || progress.unflushed_bytes() > unflushed_bytes_max;
-        progress.has_rolled() || progress.is_loose() && is_behind
+        progress.has_rolled() || progress.is_unjournaled() && is_behind
     }
 }
 
@@ -38,9 +38,9 @@ impl<E: Env> Inner<E> {
         let (due, timer) = {
             let mut state = self.state.borrow_mut();
             let due = self.is_due(&state);
-            let loose = state.progress.is_loose();
+            let unjournaled = state.progress.is_unjournaled();
             let timer = match state.config.flush_ms {
-                Some(ms) if loose && !due && state.flush_timer.is_none() => Some((
+                Some(ms) if unjournaled && !due && state.flush_timer.is_none() => Some((
                     Duration::from_millis(ms),
                     state.flush_timer.insert(Watch::new(0)).clone(),
                 )),

@@ -130,7 +130,7 @@ impl<E: Env> Inner<E> {
     /// unwritten: a replay after a kill would leave a hole before them.
     pub(super) fn is_bulk(&self, state: &State<E>, len: usize) -> bool {
         state.progress.unsynced_bytes() + len as u64 >= self.write_path.settings.bulk_bytes
-            || state.progress.is_loose_in_cache()
+            || state.progress.is_unjournaled_in_cache()
     }
 
     /// Whether later batches could bypass the journal only because the unsynced ones linger in it.

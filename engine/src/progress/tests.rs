@@ -123,7 +123,7 @@ impl Model {
         let survives_cut = |it: &Batch| it.is_durable && it.segment <= self.named;
         let synced = self.end_of_prefix(survives_cut);
         assert!(self.progress.synced() <= synced);
-        assert!(self.progress.is_loose() || self.progress.synced() == synced);
+        assert!(self.progress.is_unjournaled() || self.progress.synced() == synced);
         assert!(
             self.progress.written()
                 <= self.end_of_prefix(|it| it.survives_kill || survives_cut(it))
