@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use super::read::Walk;
+use super::read::BatchIterator;
 use super::{Inner, Mutant, ReadError};
 use crate::disk::BLOCK_BYTES;
 use crate::env::{Env, ErrorClass, File, Open, Queue};
@@ -309,7 +309,7 @@ impl<E: Env> Inner<E> {
     /// stopped before a long batch.
     async fn index_some(
         &self,
-        walk: &mut Walk<E>,
+        walk: &mut BatchIterator<E>,
         index: &mut Index,
         takes_long: bool,
     ) -> Result<bool, ReadError> {

@@ -5,7 +5,7 @@ use std::io;
 use std::rc::Rc;
 
 use super::walk::Access;
-pub(super) use super::walk::Walk;
+pub(super) use super::walk::BatchIterator;
 use super::{Inner, Log};
 use crate::batch::RecordFault;
 use crate::env::{Caching, Env, File, Slice};
@@ -292,7 +292,7 @@ impl<E: Env> Inner<E> {
 
     async fn read_batches(
         &self,
-        walk: &mut Walk<E>,
+        walk: &mut BatchIterator<E>,
         from: Offset,
         limit: Limit,
         chunk: &mut Chunk,

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::walk::Walk;
+use super::walk::BatchIterator;
 use super::{Log, ReadError};
 use crate::env::Env;
 use crate::ids::Offset;
@@ -19,7 +19,7 @@ pub struct Scrub<E: Env> {
     position: Offset,
     /// The log's end when the pass began.
     end: Offset,
-    walk: Option<Walk<E>>,
+    walk: Option<BatchIterator<E>>,
     /// The gaps of that segment so far, if it is read from its start.
     gaps: Option<OffsetGaps>,
 }
@@ -53,7 +53,8 @@ impl<E: Env> Scrub<E> {
             }
         }
         // Compaction and truncation have just read the segments that they replace.
-        let is_kept = |walk: &&mut Walk<E>| log.0.has_segment(&walk.segment) && log.is_open();
+        let is_kept =
+            |walk: &&mut BatchIterator<E>| log.0.has_segment(&walk.segment) && log.is_open();
         let Some(walk) = self.walk.as_mut().filter(is_kept) else {
             self.skip_segment();
             return Ok(Some(0));
@@ -94,7 +95,10 @@ impl<E: Env> Scrub<E> {
     }
 
     /// Begins at the log's start, or near it. `None`: the file has nothing.
-    async fn enter(&mut self, segment: &Rc<Segment<E>>) -> Result<Option<Walk<E>>, ReadError> {
+    async fn enter(
+        &mut self,
+        segment: &Rc<Segment<E>>,
+    ) -> Result<Option<BatchIterator<E>>, ReadError> {
         let (log, start) = (&self.log.0, self.log.start());
         if segment.is_uncreated.get() {
             return Ok(None);

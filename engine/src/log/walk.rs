@@ -49,7 +49,7 @@ impl Access {
 }
 
 /// A walk over the batches of one segment, in offset order, with gaps only where they may be.
-pub(super) struct Walk<E: Env> {
+pub(super) struct BatchIterator<E: Env> {
     pub segment: Rc<Segment<E>>,
     cursor: Cursor<E>,
     at: Offset,
@@ -62,7 +62,7 @@ pub(super) struct Walk<E: Env> {
     verified_until: u64,
 }
 
-impl<E: Env> Walk<E> {
+impl<E: Env> BatchIterator<E> {
     /// Position of the next batch.
     pub fn pos(&self) -> u64 {
         self.ahead.as_ref().map_or(self.cursor.pos(), |found| found.pos)
@@ -113,7 +113,7 @@ impl<E: Env> Inner<E> {
         segment: &Rc<Segment<E>>,
         from: Offset,
         access: Access,
-    ) -> Result<Walk<E>, ReadError> {
+    ) -> Result<BatchIterator<E>, ReadError> {
         if from <= segment.base {
             return self.walk_in_steps(segment, 0, segment.base, access).await;
         }
@@ -166,7 +166,7 @@ impl<E: Env> Inner<E> {
         segment: &Rc<Segment<E>>,
         pos: u64,
         at: Offset,
-    ) -> Result<Walk<E>, ReadError> {
+    ) -> Result<BatchIterator<E>, ReadError> {
         self.walk_in_steps(segment, pos, at, Access::shared(SCAN_FIRST_BYTES)).await
     }
 
@@ -176,14 +176,14 @@ impl<E: Env> Inner<E> {
         segment: &Rc<Segment<E>>,
         pos: u64,
         at: Offset,
-    ) -> Result<Walk<E>, ReadError> {
+    ) -> Result<BatchIterator<E>, ReadError> {
         let first_bytes = segment.indexed_span(pos).map_or(SCAN_FIRST_BYTES, |it| it as usize);
         let is_alone = segment.size.get() >= self.shared.bounds.direct_read_bytes_min;
         self.walk_in_steps(segment, pos, at, Access { first_bytes, is_alone }).await
     }
 
     /// Makes a walk wait for the shard's turn before each long batch: see [`Cursor::take_turns`].
-    pub(super) fn in_turns(&self, mut walk: Walk<E>) -> Walk<E> {
+    pub(super) fn in_turns(&self, mut walk: BatchIterator<E>) -> BatchIterator<E> {
         walk.cursor.take_turns(&self.shared.scans.long);
         walk
     }
@@ -194,7 +194,7 @@ impl<E: Env> Inner<E> {
         pos: u64,
         at: Offset,
         access: Access,
-    ) -> Result<Walk<E>, ReadError> {
+    ) -> Result<BatchIterator<E>, ReadError> {
         let source = self.source_of(segment).await?;
         // A read that ends inside a long batch would be repeated, so only the header comes first.
         let is_long =
@@ -228,7 +228,7 @@ impl<E: Env> Inner<E> {
         segment: &Rc<Segment<E>>,
         pos: u64,
         at: Offset,
-    ) -> Result<Walk<E>, ReadError> {
+    ) -> Result<BatchIterator<E>, ReadError> {
         let end = segment.written_bytes();
         self.load_gaps(segment).await?;
         let file = self.env.open_file(&log_path(&self.dir, segment.base), Open::Read).await?;
@@ -238,15 +238,26 @@ impl<E: Env> Inner<E> {
         Ok(self.in_turns(self.walk_of(segment, cursor, at)))
     }
 
-    fn walk_of(&self, segment: &Rc<Segment<E>>, cursor: Cursor<E>, at: Offset) -> Walk<E> {
+    fn walk_of(&self, segment: &Rc<Segment<E>>, cursor: Cursor<E>, at: Offset) -> BatchIterator<E> {
         let holes = self.state.borrow().holes;
         let end = if self.has_segment(segment) { self.end_of(segment) } else { Offset::MAX };
-        Walk { segment: segment.clone(), cursor, at, end, holes, ahead: None, verified_until: 0 }
+        BatchIterator {
+            segment: segment.clone(),
+            cursor,
+            at,
+            end,
+            holes,
+            ahead: None,
+            verified_until: 0,
+        }
     }
 
     /// The next batch of data that must be whole: anything else is damage, and the walk stays before it. It passes
     /// over damage that has only deleted records.
-    pub(super) async fn step(&self, walk: &mut Walk<E>) -> Result<Option<Found>, ReadError> {
+    pub(super) async fn step(
+        &self,
+        walk: &mut BatchIterator<E>,
+    ) -> Result<Option<Found>, ReadError> {
         loop {
             let pos = walk.pos();
             let why = match self.checked_step(walk).await {
@@ -283,7 +294,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Moves a walk that stands before damage to the next sound batch, or else to its end.
-    pub(super) async fn skip_damage(&self, walk: &mut Walk<E>) -> io::Result<()> {
+    pub(super) async fn skip_damage(&self, walk: &mut BatchIterator<E>) -> io::Result<()> {
         let (pos, offsets) = (walk.pos(), walk.at.plus(1)..walk.end);
         walk.ahead = None;
         walk.cursor.seek(pos);
@@ -327,7 +338,7 @@ impl<E: Env> Inner<E> {
     /// offset, so the next one has to.
     async fn resumes_at(
         &self,
-        walk: &mut Walk<E>,
+        walk: &mut BatchIterator<E>,
         pos: u64,
         offsets: &Range<Offset>,
     ) -> io::Result<bool> {
@@ -349,7 +360,7 @@ impl<E: Env> Inner<E> {
         Ok(next.is_none_or(|next| walk.holes.admit(header.next_offset(), next)))
     }
 
-    async fn checked_step(&self, walk: &mut Walk<E>) -> io::Result<Step> {
+    async fn checked_step(&self, walk: &mut BatchIterator<E>) -> io::Result<Step> {
         let found = match walk.ahead.take() {
             Some(found) => found,
             None => match walk.cursor.next().await? {
@@ -379,7 +390,12 @@ impl<E: Env> Inner<E> {
     }
 
     /// Checks the base offset of the batch at `pos`, which the walk has just taken, in a segment that may have gaps.
-    async fn is_in_place(&self, walk: &mut Walk<E>, pos: u64, header: &Header) -> io::Result<bool> {
+    async fn is_in_place(
+        &self,
+        walk: &mut BatchIterator<E>,
+        pos: u64,
+        header: &Header,
+    ) -> io::Result<bool> {
         let has_gap = header.base_offset() != walk.at;
         self.load_gaps(&walk.segment).await?;
         let run = walk.segment.gaps.borrow().get().map(|gaps| gaps.run_at(pos));
