@@ -36,7 +36,7 @@ use openraft::async_runtime::{Mutex, WatchReceiver};
 use openraft::impls::ProgressResponder;
 use openraft::{ServerState, SnapshotPolicy, StepDownPolicy};
 
-use facts::{Facts, FactsError, Owner};
+use facts::{FactsError, HardState, Owner};
 use log::{Entries, LogError};
 use memory::{Applier, State, apply_to, photograph};
 use network::Lines;
@@ -218,7 +218,7 @@ struct Inner<E: Env, S: Memory> {
     raft: Raft<E, S>,
     receiving: Receiving<E, S>,
     log: Entries<E>,
-    facts: Facts<E>,
+    facts: HardState<E>,
     peers: Peers<E>,
     snapshots: Snapshots<E>,
     memory: Rc<S>,
@@ -240,7 +240,7 @@ struct Inner<E: Env, S: Memory> {
 
 /// The contents of a directory.
 struct Found<E: Env> {
-    facts: Facts<E>,
+    facts: HardState<E>,
     snapshots: Snapshots<E>,
     log: Entries<E>,
     state: Rc<State>,
@@ -258,7 +258,7 @@ impl<E: Env> Found<E> {
         let me = options.me;
         env.create_dir(dir).await?;
         let owner = Owner { me, cluster: options.cluster.as_deref() };
-        let (facts, created) = Facts::open(env, dir, owner).await?;
+        let (facts, created) = HardState::open(env, dir, owner).await?;
         let snapshots = Snapshots::new(env, dir);
         snapshots.discard().await?;
         let newest = snapshots.newest().await?;

@@ -43,7 +43,7 @@ pub(super) struct PeerV2 {
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-struct FactsV2 {
+struct HardStateV2 {
     sequence: u64,
     me: i32,
     directory: [u8; 16],
@@ -60,7 +60,7 @@ struct FactsV2 {
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-struct FactsV1 {
+struct HardStateV1 {
     sequence: u64,
     me: i32,
     directory: [u8; 16],
@@ -72,14 +72,14 @@ struct FactsV1 {
     peers: Vec<(i32, [u8; 16])>,
 }
 
-impl From<FactsV1> for FactsV2 {
-    fn from(old: FactsV1) -> FactsV2 {
-        let FactsV1 { sequence, me, directory, cluster, vote, committed, purged, .. } = old;
+impl From<HardStateV1> for HardStateV2 {
+    fn from(old: HardStateV1) -> HardStateV2 {
+        let HardStateV1 { sequence, me, directory, cluster, vote, committed, purged, .. } = old;
         let truncations = old.truncations;
         let peer = |(id, directory)| PeerV2 { id, directory, run: 0, word: 0 };
         let peers = old.peers.into_iter().map(peer).collect();
         let (run, words) = (0, Vec::new());
-        FactsV2 {
+        HardStateV2 {
             sequence,
             me,
             directory,
@@ -96,17 +96,17 @@ impl From<FactsV1> for FactsV2 {
 }
 
 /// The facts that a directory holds or is about to hold.
-pub(super) struct Facts<E: Env>(Rc<Inner<E>>);
+pub(super) struct HardState<E: Env>(Rc<Inner<E>>);
 
-impl<E: Env> Clone for Facts<E> {
+impl<E: Env> Clone for HardState<E> {
     fn clone(&self) -> Self {
-        Facts(self.0.clone())
+        HardState(self.0.clone())
     }
 }
 
 struct Inner<E: Env> {
     files: [E::File; 2],
-    now: RefCell<FactsV2>,
+    now: RefCell<HardStateV2>,
     /// One write at a time.
     writing: Lock<()>,
 }
@@ -156,13 +156,13 @@ pub(super) struct Owner<'a> {
     pub cluster: Option<&'a str>,
 }
 
-impl<E: Env> Facts<E> {
+impl<E: Env> HardState<E> {
     /// The facts in `dir`, or new ones: then `created` is true. The directory exists.
     pub async fn open(
         env: &E,
         dir: &Path,
         owner: Owner<'_>,
-    ) -> Result<(Facts<E>, bool), FactsError> {
+    ) -> Result<(HardState<E>, bool), FactsError> {
         let io = |error| FactsError::Io { path: dir.to_owned(), error };
         let found = newest(env, dir).await.map_err(io)?;
         let (me, path) = (owner.me, dir.to_owned());
@@ -183,7 +183,7 @@ impl<E: Env> Facts<E> {
                 return Err(FactsError::OtherCluster { path, found, expected });
             }
             let name = owner.cluster.filter(|_| now.cluster.is_none());
-            let facts = Facts::on(env, dir, now).await.map_err(io)?;
+            let facts = HardState::on(env, dir, now).await.map_err(io)?;
             if let Some(name) = name {
                 facts.update(|facts| facts.cluster = Some(name.to_owned())).await.map_err(io)?;
             }
@@ -200,7 +200,7 @@ impl<E: Env> Facts<E> {
             return Err(FactsError::Gone { path });
         }
         let words = [env.random().to_le_bytes(), env.random().to_le_bytes()];
-        let now = FactsV2 {
+        let now = HardStateV2 {
             sequence: 0,
             me: me.0,
             directory: words.as_flattened().try_into().expect("sixteen bytes"),
@@ -213,17 +213,17 @@ impl<E: Env> Facts<E> {
             run: 0,
             words: Vec::new(),
         };
-        let facts = Facts::on(env, dir, now).await.map_err(io)?;
+        let facts = HardState::on(env, dir, now).await.map_err(io)?;
         facts.update(|_| ()).await.map_err(io)?;
         Ok((facts, true))
     }
 
     /// Opens both files, creating missing ones.
-    async fn on(env: &E, dir: &Path, now: FactsV2) -> io::Result<Facts<E>> {
+    async fn on(env: &E, dir: &Path, now: HardStateV2) -> io::Result<HardState<E>> {
         let files = [slot(env, &dir.join(SLOTS[0])).await?, slot(env, &dir.join(SLOTS[1])).await?];
         // Also when they were there: their names may not have been durable.
         env.sync_dir(dir).await?;
-        let facts = Facts(Rc::new(Inner { files, now: now.into(), writing: Lock::new(()) }));
+        let facts = HardState(Rc::new(Inner { files, now: now.into(), writing: Lock::new(()) }));
         if is_active(Mutant::VoteForgotten) {
             facts.0.now.borrow_mut().vote = None;
         }
@@ -232,11 +232,15 @@ impl<E: Env> Facts<E> {
 
     /// Changes facts; they are durable when this returns. An error is final: what the device holds
     /// is not known then.
-    async fn update(&self, change: impl FnOnce(&mut FactsV2)) -> io::Result<()> {
+    async fn update(&self, change: impl FnOnce(&mut HardStateV2)) -> io::Result<()> {
         self.write(change, true).await
     }
 
-    async fn write(&self, change: impl FnOnce(&mut FactsV2), is_synced: bool) -> io::Result<()> {
+    async fn write(
+        &self,
+        change: impl FnOnce(&mut HardStateV2),
+        is_synced: bool,
+    ) -> io::Result<()> {
         let inner = &self.0;
         let writing = inner.writing.lock().await;
         let (bytes, sequence) = {
@@ -394,8 +398,8 @@ async fn slot<E: Env>(env: &E, path: &Path) -> io::Result<E::File> {
 }
 
 /// The newest whole facts, durable now, and the version of their layout.
-async fn newest<E: Env>(env: &E, dir: &Path) -> io::Result<Option<(FactsV2, u32)>> {
-    let mut newest: Option<(FactsV2, u32, E::File)> = None;
+async fn newest<E: Env>(env: &E, dir: &Path) -> io::Result<Option<(HardStateV2, u32)>> {
+    let mut newest: Option<(HardStateV2, u32, E::File)> = None;
     for name in SLOTS {
         let file = match env.open_file(&dir.join(name), Open::Read).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
@@ -403,10 +407,10 @@ async fn newest<E: Env>(env: &E, dir: &Path) -> io::Result<Option<(FactsV2, u32)
         };
         file.evict().await;
         let bytes = file.read_at(0, SLOT_BYTES as usize).await?;
-        let found = match unseal::<FactsV2>(MAGIC, VERSION, &bytes) {
+        let found = match unseal::<HardStateV2>(MAGIC, VERSION, &bytes) {
             Ok(found) => Ok((found, VERSION)),
             Err(SealError::Unknown(FIRST_VERSION)) => {
-                let found = unseal::<FactsV1>(MAGIC, FIRST_VERSION, &bytes);
+                let found = unseal::<HardStateV1>(MAGIC, FIRST_VERSION, &bytes);
                 found.map(|found| (found.into(), FIRST_VERSION))
             }
             Err(error) => Err(error),

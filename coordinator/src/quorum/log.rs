@@ -27,7 +27,7 @@ use openraft::async_runtime::OneshotSender;
 use openraft::storage::IOFlushed;
 
 use super::Room;
-use super::facts::Facts;
+use super::facts::HardState;
 use super::mutant::Mutant;
 use super::runtime::{World, oneshot};
 use super::types::{Entry, LogId, Membership, Payload, Types};
@@ -58,7 +58,7 @@ impl<E: Env> Clone for Entries<E> {
 }
 
 struct Inner<E: Env> {
-    facts: Facts<E>,
+    facts: HardState<E>,
     kept: RefCell<Cached>,
     commands: RefCell<VecDeque<Command>>,
     /// Rises with each command; closed when the writer is to end.
@@ -128,7 +128,7 @@ impl<E: Env> Entries<E> {
     pub async fn open(
         env: &E,
         dir: &Path,
-        facts: &Facts<E>,
+        facts: &HardState<E>,
         world: &World,
     ) -> Result<Entries<E>, LogError> {
         let (writer, entries) = Writer::open(env, dir, facts).await?;

@@ -26,7 +26,7 @@ use engine::wait::{Gate, Pass, Watch};
 use futures_lite::future;
 
 use super::addresses::Addresses;
-use super::facts::{Facts, PeerV2};
+use super::facts::{HardState, PeerV2};
 use super::log::Entries;
 use super::memory::State;
 use super::types::{Directory, LogId, Membership, Voter, number_of, term_of};
@@ -49,7 +49,7 @@ struct Inner<E: Env> {
     env: E,
     options: Options,
     me: BrokerId,
-    facts: Facts<E>,
+    facts: HardState<E>,
     log: Entries<E>,
     state: Rc<State>,
     /// Peers that cannot be worked with, and why.
@@ -100,7 +100,7 @@ impl<E: Env> Peers<E> {
     pub fn new(
         env: &E,
         options: &Options,
-        facts: &Facts<E>,
+        facts: &HardState<E>,
         log: &Entries<E>,
         state: &Rc<State>,
     ) -> Peers<E> {

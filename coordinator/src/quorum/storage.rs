@@ -8,7 +8,7 @@ use std::rc::Rc;
 use engine::env::Env;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
-use super::facts::Facts;
+use super::facts::HardState;
 use super::log::Entries;
 use super::types::{Entry, LogId, Types, Vote};
 
@@ -21,7 +21,7 @@ pub(super) type Early = Rc<dyn Fn(&Entry)>;
 /// The log and the facts of a voter.
 pub(super) struct Storage<E: Env> {
     pub log: Entries<E>,
-    pub facts: Facts<E>,
+    pub facts: HardState<E>,
     /// Called with each entry when it is appended (a mutant).
     pub early: Option<Early>,
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use engine::env::{Env, File, Open, is_unreadable};
 
-use super::super::facts::Facts;
+use super::super::facts::HardState;
 use super::super::types::Entry;
 use super::frame::{is_newer, proves_damage, scan};
 use super::writer::{Placed, Segment, Writer};
@@ -56,7 +56,7 @@ impl<E: Env> Writer<E> {
     pub async fn open(
         env: &E,
         dir: &Path,
-        facts: &Facts<E>,
+        facts: &HardState<E>,
     ) -> Result<(Writer<E>, Vec<Entry>), LogError> {
         let failed = |path: &Path, error| LogError::Io { path: path.to_owned(), error };
         let names = names(env, dir).await.map_err(|error| failed(dir, error))?;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use engine::env::{BLOCK_ALIGN, Env, ErrorClass, File, Open, retry_on_emfile};
 use engine::mutants::{active, is_active};
 
-use super::super::facts::Facts;
+use super::super::facts::HardState;
 use super::super::mutant::Mutant;
 use super::super::types::{Entry, LogId};
 use super::frame::{self, Context};
@@ -53,7 +53,7 @@ impl<E: Env> Segment<E> {
 pub(super) struct Writer<E: Env> {
     env: E,
     dir: PathBuf,
-    facts: Facts<E>,
+    facts: HardState<E>,
     /// The last one is appended to.
     segments: VecDeque<Segment<E>>,
     /// Index of the first entry that counts; earlier ones may still stand in the first segment.
@@ -65,7 +65,7 @@ pub(super) struct Writer<E: Env> {
 
 impl<E: Env> Writer<E> {
     /// A writer without segments, whose first entry will be `start`.
-    pub fn empty(env: &E, dir: &Path, facts: &Facts<E>, start: u64) -> Writer<E> {
+    pub fn empty(env: &E, dir: &Path, facts: &HardState<E>, start: u64) -> Writer<E> {
         Writer {
             env: env.clone(),
             dir: dir.to_owned(),
