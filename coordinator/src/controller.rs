@@ -1,7 +1,7 @@
 //! The controller: the machine that owns the cluster's metadata.
 //!
 //! Its hard state is a [`Cluster`] and its records are [`Record`]s. Its soft state is the time of
-//! the last contact with each broker, and its last [`Report`] ([`Soft`]). Rules and messages follow Kafka's controller
+//! the last contact with each broker, and its last [`Report`] ([`Volatile`]). Rules and messages follow Kafka's controller
 //! (`ReplicationControlManager`, `ClusterControlManager`, `BrokerHeartbeatManager`,
 //! `ConfigurationControlManager`, `ControllerApis`). Refusals are domain values that `net` maps to
 //! error codes. One request's records are appended together, so a request is stored whole or not at
@@ -61,7 +61,7 @@ pub use access::edit::{AccessEdit, Edited};
 pub use access::{ITERATIONS_MIN, admit_access};
 pub use defaults::{Defaults, USUAL_REPLICAS};
 pub use links::{CLIENT_BYTES_MAX, LinkChange, SourceTopic, Transition};
-pub use liveness::Soft;
+pub use liveness::Volatile;
 pub use mutant::{HealingMutant, Mutant};
 pub use past::{Past, RUNS_MAX};
 pub use refusal::{Refusal, RefusalKind};
@@ -77,8 +77,8 @@ pub enum Controller {}
 
 impl Machine for Controller {
     type Config = Config;
-    type Hard = Cluster;
-    type Soft = Soft;
+    type Replicated = Cluster;
+    type Volatile = Volatile;
     type Request = Request;
     type Reply = Reply;
     type Record = Record;
@@ -86,7 +86,7 @@ impl Machine for Controller {
 
     fn decide(
         seen: Observed<'_, Self>,
-        soft: &mut Soft,
+        soft: &mut Volatile,
         from: Token,
         request: Request,
         out: &mut Outcome<Self>,
@@ -176,7 +176,7 @@ impl Machine for Controller {
         matches!(request, RegisterBroker(_) | Heartbeat(_) | UnregisterBroker { .. })
     }
 
-    fn expire(seen: Observed<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {
+    fn expire(seen: Observed<'_, Self>, soft: &mut Volatile, out: &mut Outcome<Self>) {
         // All dead brokers are excluded first, so that none of them inherits from another.
         if !liveness::expire(seen, soft, &mut out.records)
             && let Some(sweep) = soft.sweeps.next()
@@ -188,7 +188,7 @@ impl Machine for Controller {
         }
     }
 
-    fn deadline(soft: &Soft) -> Option<Instant> {
+    fn deadline(soft: &Volatile) -> Option<Instant> {
         soft.deadline()
     }
 
@@ -200,7 +200,7 @@ impl Machine for Controller {
 /// Takes the next step of a sweep.
 fn step(
     seen: Observed<'_, Controller>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     (task, from): (Task, Cursor),
     out: &mut Outcome<Controller>,
 ) {

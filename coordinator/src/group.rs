@@ -72,27 +72,27 @@ pub enum Groups {}
 
 /// The state that the log stores.
 #[derive(Clone, Default)]
-pub struct Hard {
+pub struct Replicated {
     /// Every existing group, by name.
     pub groups: GroupTable,
     /// The committed offsets, of existing groups only.
     pub offsets: OffsetTable,
     /// The offsets of open transactions, also for groups that do not exist yet.
     pub pending: Pending,
-    /// The share groups, which are not among [`Hard::groups`].
+    /// The share groups, which are not among [`Replicated::groups`].
     pub shares: share::ShareGroups,
-    /// The streams groups. Each is also among [`Hard::groups`], as if it only committed offsets.
+    /// The streams groups. Each is also among [`Replicated::groups`], as if it only committed offsets.
     pub streams: streams::StreamsGroups,
 }
 
 /// The state that is lost when the machine stops.
 #[derive(Default)]
-pub struct Soft {
-    /// Classic groups with members or pending members. Each is in [`Hard::groups`], or its record
+pub struct Volatile {
+    /// Classic groups with members or pending members. Each is in [`Replicated::groups`], or its record
     /// is about to be applied.
     live: BTreeMap<Arc<str>, Live>,
-    /// Consumer groups with members. Each is in [`Hard::groups`].
-    consumers: BTreeMap<Arc<str>, consumer::Soft>,
+    /// Consumer groups with members. Each is in [`Replicated::groups`].
+    consumers: BTreeMap<Arc<str>, consumer::Volatile>,
     /// The target assignments of share groups with members.
     share_targets: BTreeMap<Arc<str>, share::members::Target>,
     /// Streams groups with members.
@@ -140,14 +140,14 @@ pub const MEMBERS_BYTES_MAX: usize = 32 << 20;
 
 impl Machine for Groups {
     type Config = GroupConfig;
-    type Hard = Hard;
-    type Soft = Soft;
+    type Replicated = Replicated;
+    type Volatile = Volatile;
     type Request = Request;
     type Reply = Reply;
     type Record = Record;
     type Effect = Infallible;
 
-    fn begin(seen: Observed<'_, Groups>, soft: &mut Soft, out: &mut Outcome<Groups>) {
+    fn begin(seen: Observed<'_, Groups>, soft: &mut Volatile, out: &mut Outcome<Groups>) {
         let from = soft.taken_up.take();
         if from.is_none() {
             soft.sweep.begin(seen.config, seen.at.now, &mut soft.timers);
@@ -178,7 +178,7 @@ impl Machine for Groups {
         }
     }
 
-    fn is_beginning(soft: &Soft) -> bool {
+    fn is_beginning(soft: &Volatile) -> bool {
         soft.taken_up.is_some()
     }
 
@@ -207,7 +207,7 @@ impl Machine for Groups {
 
     fn decide(
         seen: Observed<'_, Groups>,
-        soft: &mut Soft,
+        soft: &mut Volatile,
         from: Token,
         request: Request,
         out: &mut Outcome<Groups>,
@@ -307,7 +307,7 @@ impl Machine for Groups {
     }
 
     /// One alarm; the others stay due. Each may look at all members of its group, or fill a batch.
-    fn expire(seen: Observed<'_, Groups>, soft: &mut Soft, out: &mut Outcome<Groups>) {
+    fn expire(seen: Observed<'_, Groups>, soft: &mut Volatile, out: &mut Outcome<Groups>) {
         let Some(alarm) = soft.timers.due(seen.at.now) else { return };
         let name = match &alarm {
             Alarm::Sweep => return sweep::step(seen, soft, &mut out.records),
@@ -332,11 +332,11 @@ impl Machine for Groups {
         soft.tidy(&name);
     }
 
-    fn deadline(soft: &Soft) -> Option<Instant> {
+    fn deadline(soft: &Volatile) -> Option<Instant> {
         soft.timers.first()
     }
 
-    fn apply(hard: &mut Hard, at: Offset, record: &Record) {
+    fn apply(hard: &mut Replicated, at: Offset, record: &Record) {
         match record {
             Record::Offset(key, Some(value)) => hard.commit(key, at, value),
             Record::Offset(key, None) => {
@@ -359,14 +359,14 @@ impl Machine for Groups {
         }
     }
 
-    fn apply_pending(hard: &mut Hard, at: Offset, producer: ProducerId, record: &Record) {
+    fn apply_pending(hard: &mut Replicated, at: Offset, producer: ProducerId, record: &Record) {
         // Transactions commit offsets and nothing else.
         if let Record::Offset(key, Some(value)) = record {
             hard.pending.put(producer, key, at, value);
         }
     }
 
-    fn apply_end(hard: &mut Hard, producer: ProducerId, commit: bool) {
+    fn apply_end(hard: &mut Replicated, producer: ProducerId, commit: bool) {
         for (group, offsets) in hard.pending.end(producer).into_iter().filter(|_| commit) {
             let mut key = OffsetKey { group, topic: String::new(), partition: 0 };
             for (place, at, value) in offsets {
@@ -377,7 +377,7 @@ impl Machine for Groups {
     }
 }
 
-impl Hard {
+impl Replicated {
     /// Whether the name stays when its classic or consumer group ends.
     fn keeps_name(&self, group: &str) -> bool {
         self.offsets.has_group(group) || self.streams.contains_key(group)
@@ -410,7 +410,7 @@ fn until_full<Q, A>(
     asked.into_iter().map(one).collect()
 }
 
-impl Soft {
+impl Volatile {
     /// A group's name, shared with its live state: each timer holds it.
     fn name(&self, group: &str) -> Arc<str> {
         self.live.get_key_value(group).map_or_else(|| group.into(), |(name, _)| name.clone())
@@ -468,7 +468,7 @@ fn check_join(seen: Observed<'_, Groups>, join: &Join) -> Result<(), GroupFault>
 }
 
 /// Refuses a member if other members have used up the limit on metadata or on protocols.
-fn check_room(soft: &Soft, join: &Join) -> Result<(), GroupFault> {
+fn check_room(soft: &Volatile, join: &Join) -> Result<(), GroupFault> {
     let Some(live) = soft.live.get(&*join.group) else { return Ok(()) };
     let others = live.members_bytes() - live.members().get(&*join.member).map_or(0, Member::bytes);
     let place = join.instance.as_deref().and_then(|instance| live.static_member(instance));
@@ -481,7 +481,7 @@ fn check_room(soft: &Soft, join: &Join) -> Result<(), GroupFault> {
 
 fn decide_join(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     from: Token,
     mut join: Join,
     out: &mut Outcome<Groups>,
@@ -534,7 +534,7 @@ fn decide_join(
 
 fn decide_sync(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     from: Token,
     mut sync: Sync,
     out: &mut Outcome<Groups>,
@@ -557,7 +557,7 @@ fn decide_sync(
 
 fn decide_heartbeat(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     from: Token,
     mut beat: Heartbeat,
     out: &mut Outcome<Groups>,
@@ -582,7 +582,7 @@ fn decide_heartbeat(
 
 fn decide_leave(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     mut leave: Leave,
     out: &mut Outcome<Groups>,
 ) -> Result<Vec<Left>, GroupFault> {
@@ -607,7 +607,7 @@ fn decide_leave(
 
 fn decide_delete(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     mut names: Vec<String>,
     out: &mut Outcome<Groups>,
 ) -> Vec<(String, Option<GroupFault>)> {

@@ -54,9 +54,9 @@ pub trait Machine: Sized + 'static {
     /// Its limits and defaults.
     type Config: 'static;
     /// The state that the log stores. Only [`Machine::apply`] changes it.
-    type Hard: Default + Clone + 'static;
+    type Replicated: Default + Clone + 'static;
     /// State that may be lost: sessions, parked requests, timers.
-    type Soft: Default + 'static;
+    type Volatile: Default + 'static;
     /// Its requests.
     type Request: 'static;
     /// Its responses.
@@ -69,10 +69,10 @@ pub trait Machine: Sized + 'static {
 
     /// Sets up new soft state from the hard state, before any decision. Called once for each soft
     /// state, and again while it [is beginning](Machine::is_beginning). Emits again the effects that may not have finished. By default does nothing.
-    fn begin(_seen: Observed<'_, Self>, _soft: &mut Self::Soft, _out: &mut Outcome<Self>) {}
+    fn begin(_seen: Observed<'_, Self>, _soft: &mut Self::Volatile, _out: &mut Outcome<Self>) {}
 
     /// Whether [`Machine::begin`] has done only a step of its work, because all of it would stall the shard.
-    fn is_beginning(_soft: &Self::Soft) -> bool {
+    fn is_beginning(_soft: &Self::Volatile) -> bool {
         false
     }
 
@@ -92,28 +92,28 @@ pub trait Machine: Sized + 'static {
     /// responses (to this or to earlier requests) go to `out.replies`.
     fn decide(
         seen: Observed<'_, Self>,
-        soft: &mut Self::Soft,
+        soft: &mut Self::Volatile,
         from: Token,
         request: Self::Request,
         out: &mut Outcome<Self>,
     );
 
     /// Handles deadlines that are due by `seen.at.now`: at least one. The driver calls again for the rest.
-    fn expire(seen: Observed<'_, Self>, soft: &mut Self::Soft, out: &mut Outcome<Self>);
+    fn expire(seen: Observed<'_, Self>, soft: &mut Self::Volatile, out: &mut Outcome<Self>);
 
     /// When [`Machine::expire`] wants to be called next, if at all.
-    fn deadline(soft: &Self::Soft) -> Option<Instant>;
+    fn deadline(soft: &Self::Volatile) -> Option<Instant>;
 
     /// Applies `record`, at offset `at`. Cannot fail, because a logged record is already decided.
     /// Panics on a record that contradicts the state, because then the machine did not write this
     /// log.
-    fn apply(hard: &mut Self::Hard, at: Offset, record: &Self::Record);
+    fn apply(hard: &mut Self::Replicated, at: Offset, record: &Self::Record);
 
     /// `record`, at offset `at`, is part of an open transaction of `producer`: it counts once the
     /// transaction is committed. Called only where requests come in the name of producers; by
     /// default such a record counts for nothing.
     fn apply_pending(
-        _hard: &mut Self::Hard,
+        _hard: &mut Self::Replicated,
         _at: Offset,
         _producer: ProducerId,
         _record: &Self::Record,
@@ -122,7 +122,7 @@ pub trait Machine: Sized + 'static {
 
     /// The open transaction of `producer` in this log ends: its records count if `commit` is true,
     /// else they never will. There may be none.
-    fn apply_end(_hard: &mut Self::Hard, _producer: ProducerId, _commit: bool) {}
+    fn apply_end(_hard: &mut Self::Replicated, _producer: ProducerId, _commit: bool) {}
 }
 
 /// A machine whose state grows as its clients wish. Its host keeps it within a limit by these estimates.
@@ -130,14 +130,14 @@ pub trait Footprint: Machine {
     /// The bytes of its state by key, a group id or transactional id: in order, `from` a key on. It takes a
     /// look at each group, member or id.
     fn sizes<'s>(
-        hard: &'s Self::Hard,
-        soft: &'s Self::Soft,
+        hard: &'s Self::Replicated,
+        soft: &'s Self::Volatile,
         from: Bound<&'s str>,
     ) -> impl Iterator<Item = (&'s str, usize)>;
     /// The bytes that a request would add: none if it only uses state that is there.
-    fn growth(hard: &Self::Hard, soft: &Self::Soft, request: &Self::Request) -> usize;
+    fn growth(hard: &Self::Replicated, soft: &Self::Volatile, request: &Self::Request) -> usize;
     /// Makes a request do without some growth that its client has not asked for. False: there is no more of that.
-    fn postpone_growth(_hard: &Self::Hard, _request: &mut Self::Request) -> bool {
+    fn postpone_growth(_hard: &Self::Replicated, _request: &mut Self::Request) -> bool {
         false
     }
 }
@@ -148,7 +148,7 @@ pub const LISTED_WEIGHT: usize = 2;
 /// The inputs that a machine may read while it decides.
 pub struct Observed<'a, M: Machine> {
     /// Its hard state, including everything appended so far.
-    pub hard: &'a M::Hard,
+    pub hard: &'a M::Replicated,
     /// Its limits and defaults.
     pub config: &'a M::Config,
     /// The moment.

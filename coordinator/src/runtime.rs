@@ -54,7 +54,7 @@ struct Inner<E: Env, M: Machine> {
     env: E,
     journal: Journal<E>,
     driver: Driver<E, M, JournalCommit<E>>,
-    hard: RefCell<M::Hard>,
+    hard: RefCell<M::Replicated>,
     /// `hard` reflects the log below this offset.
     applied: Cell<Offset>,
     replaying: Cell<bool>,
@@ -189,7 +189,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
     }
 
     /// Looks at the state, committed or not. It is empty while the machine loads.
-    pub fn with_state<T>(&self, look: impl FnOnce(&M::Hard, &M::Soft) -> T) -> T {
+    pub fn with_state<T>(&self, look: impl FnOnce(&M::Replicated, &M::Volatile) -> T) -> T {
         self.0.driver.with_soft(|soft| look(&self.0.hard.borrow(), soft))
     }
 
@@ -199,7 +199,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
     }
 
     /// Changes the soft state in a way that needs no record, no reply and no timer.
-    pub fn change_soft(&self, change: impl FnOnce(&mut M::Soft)) {
+    pub fn change_soft(&self, change: impl FnOnce(&mut M::Volatile)) {
         self.0.driver.change_soft(change);
     }
 
@@ -277,7 +277,7 @@ impl<E: Env, M: Machine> Inner<E, M> {
         self.driver.reset();
         // Keeping the old state during the replay would double the memory.
         self.hard.take();
-        let mut hard = M::Hard::default();
+        let mut hard = M::Replicated::default();
         let bound = match active() {
             Some(Mutant::LoadsToWatermark) => self.journal.committed(),
             _ => Offset::MAX,
@@ -310,7 +310,7 @@ struct Writer<'a, E: Env, M: Machine> {
 }
 
 impl<E: Env, M: Machine> Log<M, JournalCommit<E>> for Writer<'_, E, M> {
-    fn hard(&self) -> impl Deref<Target = M::Hard> {
+    fn hard(&self) -> impl Deref<Target = M::Replicated> {
         self.inner.hard.borrow()
     }
 

@@ -59,11 +59,11 @@ pub use mutant::Mutant;
 pub enum Transactions {}
 
 /// The state that the log stores: every transactional id.
-pub type Hard = BTreeMap<Arc<str>, Arc<Transaction>>;
+pub type Replicated = BTreeMap<Arc<str>, Arc<Transaction>>;
 
 /// The state that is lost when the machine stops.
 #[derive(Default)]
-pub struct Soft {
+pub struct Volatile {
     timers: Timers<Alarm>,
     /// The previous epoch of each producer that continued after an error. A producer that missed
     /// the response retries with it.
@@ -83,14 +83,14 @@ enum Alarm {
 
 impl Machine for Transactions {
     type Config = TransactionConfig;
-    type Hard = Hard;
-    type Soft = Soft;
+    type Replicated = Replicated;
+    type Volatile = Volatile;
     type Request = Request;
     type Reply = Reply;
     type Record = Record;
     type Effect = WriteMarkers;
 
-    fn begin(seen: Observed<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {
+    fn begin(seen: Observed<'_, Self>, soft: &mut Volatile, out: &mut Outcome<Self>) {
         sweep::begin(seen, soft);
         for (id, transaction) in seen.hard {
             if transaction.state == State::Ongoing && !is_active(Mutant::TimeoutsForgotten) {
@@ -112,7 +112,7 @@ impl Machine for Transactions {
 
     fn decide(
         seen: Observed<'_, Self>,
-        soft: &mut Soft,
+        soft: &mut Volatile,
         from: Token,
         request: Request,
         out: &mut Outcome<Self>,
@@ -143,7 +143,7 @@ impl Machine for Transactions {
         }
     }
 
-    fn expire(seen: Observed<'_, Self>, soft: &mut Soft, out: &mut Outcome<Self>) {
+    fn expire(seen: Observed<'_, Self>, soft: &mut Volatile, out: &mut Outcome<Self>) {
         let mut room = seen.config.records_bytes_max;
         while let Some(alarm) = soft.timers.due(seen.at.now) {
             match alarm {
@@ -167,11 +167,11 @@ impl Machine for Transactions {
         }
     }
 
-    fn deadline(soft: &Soft) -> Option<Instant> {
+    fn deadline(soft: &Volatile) -> Option<Instant> {
         soft.timers.first()
     }
 
-    fn apply(hard: &mut Hard, _at: Offset, record: &Record) {
+    fn apply(hard: &mut Replicated, _at: Offset, record: &Record) {
         match record {
             Record::Transaction(id, Some(transaction)) => {
                 hard.insert(id.clone(), transaction.clone());
@@ -200,15 +200,15 @@ fn partitions_bytes(transaction: &Transaction) -> usize {
 
 impl Footprint for Transactions {
     fn sizes<'s>(
-        hard: &'s Hard,
-        _: &'s Soft,
+        hard: &'s Replicated,
+        _: &'s Volatile,
         from: Bound<&'s str>,
     ) -> impl Iterator<Item = (&'s str, usize)> {
         hard.range::<str, _>((from, Bound::Unbounded))
             .map(|(id, it)| (&**id, LISTED_WEIGHT * id.len() + ID_BYTES + partitions_bytes(it)))
     }
 
-    fn growth(hard: &Hard, _: &Soft, request: &Request) -> usize {
+    fn growth(hard: &Replicated, _: &Volatile, request: &Request) -> usize {
         let added = |add: &request::AddPartitions| {
             let known = hard.get(&*add.transactional_id).filter(|_| !add.verify_only)?;
             let topics = add.partitions.iter().map(|(topic, all)| topic_bytes(topic, all.len()));
@@ -226,7 +226,7 @@ impl Footprint for Transactions {
     }
 }
 
-impl Soft {
+impl Volatile {
     /// Sets the alarm for a transaction's timeout. A machine that takes over counts from when the
     /// transaction began, by the wall clock.
     fn watch(

@@ -4,7 +4,7 @@
 use std::fs::read_to_string;
 
 use coordinator::group::records::{OffsetKey, OffsetValue, Record};
-use coordinator::group::{Groups, Hard};
+use coordinator::group::{Groups, Replicated};
 use coordinator::machine::Machine;
 use engine::ids::{LeaderEpoch, Offset};
 use engine::time::Timestamp;
@@ -21,7 +21,7 @@ fn resident() -> usize {
 /// Commits offsets spread over these groups and topics. Returns the memory per offset.
 fn cost(groups: u32, topics: u32) -> usize {
     let before = resident();
-    let mut hard = Hard::default();
+    let mut hard = Replicated::default();
     let partitions = OFFSETS / groups / topics;
     // As they come: every group commits its partitions again and again, here twice.
     for round in 0..2 {

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use coordinator::group::request::{CommitOffsets, OffsetOf, Request};
-use coordinator::group::{GroupConfig, Groups, Hard, Soft};
+use coordinator::group::{GroupConfig, Groups, Replicated, Volatile};
 use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
 use engine::batch::{BatchBuilder, Checked, NewRecord, Rules, check};
 use engine::config::{EngineLimits, LogConfig};
@@ -217,17 +217,22 @@ fn isr_step((mut leader, epochs): (Leader, Epochs)) -> (Leader, Epochs) {
     (leader, epochs)
 }
 
-fn commit() -> (Hard, Soft, GroupConfig, Request) {
+fn commit() -> (Replicated, Volatile, GroupConfig, Request) {
     let each = (0..10).map(|index| OffsetOf { partition: index, ..Default::default() });
     let topics = vec![("hits".to_owned(), each.collect())];
     let commit = CommitOffsets { group: "g".into(), generation: -1, topics, ..Default::default() };
-    (Hard::default(), Soft::default(), GroupConfig::default(), Request::CommitOffsets(commit))
+    (
+        Replicated::default(),
+        Volatile::default(),
+        GroupConfig::default(),
+        Request::CommitOffsets(commit),
+    )
 }
 
 #[library_benchmark]
 #[bench::of_ten_offsets(commit())]
 fn group_commit(
-    (hard, mut soft, config, request): (Hard, Soft, GroupConfig, Request),
+    (hard, mut soft, config, request): (Replicated, Volatile, GroupConfig, Request),
 ) -> Outcome<Groups> {
     let at = Moment { now: Instant::ZERO, wall: NOW, ages_by: NOW, random: [1, 2] };
     let mut out = Outcome::default();

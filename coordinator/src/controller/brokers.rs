@@ -8,7 +8,7 @@ use engine::mutants::active;
 use super::changes::{Changes, Returning};
 use super::sweeps::{Cursor, Task};
 use super::{
-    Controller, Loss, Mutant, Refusal, RefusalKind, Registered, Registration, Soft, features,
+    Controller, Loss, Mutant, Refusal, RefusalKind, Registered, Registration, Volatile, features,
     liveness, rebuild, relocation,
 };
 use crate::cluster::features::{self as levels, FeatureRange, LOST_RECORDS, METADATA_VERSION};
@@ -19,7 +19,7 @@ use crate::machine::{Observed, Token};
 /// `None`: a later step replies.
 pub(super) fn register(
     seen: Observed<'_, Controller>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     (token, from): (Token, &Cursor),
     mut registration: Registration,
     records: &mut Vec<Record>,
@@ -163,7 +163,7 @@ fn is_other(one: DirectoryId, other: DirectoryId) -> bool {
 /// Refuses an invalid registration.
 fn check(
     seen: Observed<'_, Controller>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     registration: &Registration,
 ) -> Result<(), Refusal> {
     let cluster = seen.hard;
@@ -233,7 +233,7 @@ fn rivalry(known: &Broker, directory: DirectoryId) -> String {
 /// Removes a broker from the cluster. `None`: a later step replies.
 pub(super) fn unregister(
     seen: Observed<'_, Controller>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     (token, from): (Token, &Cursor),
     broker: BrokerId,
     records: &mut Vec<Record>,

@@ -31,7 +31,7 @@ const TOKEN_SWEEP: Duration = Duration::from_secs(600);
 /// The time of the last contact with each broker. A newly active controller starts with none, and
 /// waits a whole session before it fences a broker.
 #[derive(Debug, Default)]
-pub struct Soft {
+pub struct Volatile {
     /// Whether this controller has looked at its brokers yet.
     begun: bool,
     /// When this controller began, or a broker left after that.
@@ -62,7 +62,7 @@ struct Session {
     reached: Offset,
 }
 
-impl Soft {
+impl Volatile {
     /// On the controller's first turn, gives a fresh session to every broker that seems alive.
     pub(super) fn begin(&mut self, seen: Observed<'_, Controller>) {
         if std::mem::replace(&mut self.begun, true) {
@@ -221,7 +221,7 @@ impl Soft {
 
 pub(super) fn heartbeat(
     seen: Observed<'_, Controller>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     heartbeat: Heartbeat,
     records: &mut Vec<Record>,
 ) -> Result<BrokerHeartbeatReply, Refusal> {
@@ -274,7 +274,7 @@ pub(super) fn heartbeat(
 /// record is written.
 pub(super) fn stop(
     seen: Observed<'_, Controller>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     from: &Cursor,
     broker: &Broker,
     records: &mut Vec<Record>,
@@ -300,7 +300,7 @@ pub(super) fn stop(
 /// Takes one step towards fencing a broker, and returns whether it was the last.
 pub(super) fn fence(
     seen: Observed<'_, Controller>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     from: &Cursor,
     broker: &Broker,
     records: &mut Vec<Record>,
@@ -326,7 +326,7 @@ pub(super) fn exclude(broker: &Broker, records: &mut Vec<Record>) {
 
 fn unfence(
     seen: Observed<'_, Controller>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     broker: &Broker,
     records: &mut Vec<Record>,
 ) {
@@ -345,7 +345,7 @@ fn changed(broker: &Broker, change: BrokerChange) -> Record {
 /// removes expired tokens, and elects preferred leaders. Returns whether one of these was due.
 pub(super) fn expire(
     seen: Observed<'_, Controller>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     records: &mut Vec<Record>,
 ) -> bool {
     soft.begin(seen);
@@ -386,7 +386,7 @@ pub(super) fn expire(
 /// Ends the session that expired first. `late`: how overdue this check is.
 fn end_session(
     seen: Observed<'_, Controller>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     timeout: Duration,
     late: Duration,
     records: &mut Vec<Record>,
@@ -410,7 +410,7 @@ fn end_session(
 /// Takes one step of electing the preferred leaders whose directories are healthy.
 pub(super) fn rebalance(
     seen: Observed<'_, Controller>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     from: &Cursor,
     records: &mut Vec<Record>,
 ) {

@@ -7,7 +7,7 @@
 use engine::ids::BrokerEpoch;
 use engine::mutants::is_active;
 
-use super::{Controller, HealingMutant, Refusal, RefusalKind, Registration, Soft, features};
+use super::{Controller, HealingMutant, Refusal, RefusalKind, Registration, Volatile, features};
 use crate::cluster::features::{GROUP_SETTINGS, HAS_BUCKET, HAS_MOVED};
 use crate::cluster::tiers::{READ_ONLY, TierMutant, is_tiered};
 use crate::cluster::{Broker, Cluster, DirectoryId, Record, broker_settings};
@@ -58,7 +58,7 @@ fn others_unfenced<'a>(
 /// Refuses, for the moment, a broker that might be told to contact the brokers of another cluster.
 pub(super) fn check(
     seen: Observed<'_, Controller>,
-    soft: &Soft,
+    soft: &Volatile,
     registration: &Registration,
 ) -> Result<(), Refusal> {
     let waits = place(seen.hard, registration) != Place::Same

@@ -13,7 +13,7 @@
 //!
 //! A [`ConsumerGroup`] is hard state: only [`ConsumerGroup::apply`] changes it. Decisions are
 //! functions of it ([`heartbeat`], [`classic`] for members of the old protocol, [`expiry`]), which
-//! answer and append records; [`soft::Soft`] is what may be forgotten. They look at topics through
+//! answer and append records; [`soft::Volatile`] is what may be forgotten. They look at topics through
 //! [`topics::Topics`], and are called by the machine of groups.
 //!
 //! Invariants, tried by `tests/simulated/groups.rs` on seeds, and by [`mutant`] on the code itself:
@@ -56,7 +56,7 @@ pub use fault::Fault;
 pub use mutant::Mutant;
 pub use pending::{ConsumerContext, DEPARTURE_BYTES_MAX, Effects};
 pub use records::Record;
-pub use soft::Soft;
+pub use soft::Volatile;
 pub use times::Times;
 
 use patterns::Amount;

@@ -18,14 +18,17 @@ use super::request::{
     self, ConsumerHeartbeat, Generation, GroupFault, Join, Joined, Leave, Left, Reply, Sync, Synced,
 };
 use super::timers::Alarm;
-use super::{Group, Groups, Hard, Soft, check_name, context};
+use super::{Group, Groups, Replicated, Volatile, check_name, context};
 use crate::machine::{Observed, Outcome, Token};
 
 /// How long the expiry of silent members is postponed when it needs topics that are not known yet.
 const TOPICS_PAUSE: Duration = Duration::from_secs(1);
 
 /// The consumer group of this name.
-pub(super) fn find<'a>(hard: &'a Hard, name: &str) -> Option<(&'a Arc<str>, &'a ConsumerGroup)> {
+pub(super) fn find<'a>(
+    hard: &'a Replicated,
+    name: &str,
+) -> Option<(&'a Arc<str>, &'a ConsumerGroup)> {
     match hard.groups.find(name)? {
         (name, Group::Consumer(group)) => Some((name, group)),
         (_, Group::Classic(_)) => None,
@@ -45,14 +48,17 @@ fn inputs<'a>(seen: Observed<'a, Groups>, sight: &'a Sight, group: &str) -> Cons
 }
 
 /// The regular expressions of each group that uses some.
-pub(super) fn patterns(seen: Observed<'_, Groups>, soft: &Soft) -> Vec<(String, Vec<Arc<str>>)> {
+pub(super) fn patterns(
+    seen: Observed<'_, Groups>,
+    soft: &Volatile,
+) -> Vec<(String, Vec<Arc<str>>)> {
     let groups = soft.patterns.keys().filter_map(|name| find(seen.hard, name));
     groups
         .map(|(name, it)| (name.to_string(), it.pattern_texts().map(Arc::from).collect()))
         .collect()
 }
 
-impl Soft {
+impl Volatile {
     /// The outside state for the group with this name.
     fn sight(&self, group: &str) -> Sight {
         let own = self.patterns.get(group).copied().unwrap_or_default();
@@ -110,7 +116,7 @@ impl Soft {
     }
 
     /// Goes on watching the members of a consumer group; forgets it if there are none.
-    fn watch(&mut self, name: Arc<str>, life: consumer::Soft) {
+    fn watch(&mut self, name: Arc<str>, life: consumer::Volatile) {
         let alarm = Alarm::Consumer(name.clone());
         let patterns = life.deadline().map(|_| life.patterns());
         self.count_patterns(&name, patterns.unwrap_or_default());
@@ -131,7 +137,7 @@ impl Soft {
         &mut self,
         seen: Observed<'_, Groups>,
         name: Arc<str>,
-        life: consumer::Soft,
+        life: consumer::Volatile,
         effects: Effects,
         out: &mut Outcome<Groups>,
     ) {
@@ -155,11 +161,11 @@ impl Soft {
 /// Begins to watch the members of a group that a machine found in its log.
 pub(super) fn take_up(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     name: &Arc<str>,
     group: &ConsumerGroup,
 ) {
-    let mut life = consumer::Soft::default();
+    let mut life = consumer::Volatile::default();
     // The group's own times are unknown until a request brings them.
     let times = match active() {
         Some(Mutant::OwnTimesForgotten) => seen.config.consumer.times.usual,
@@ -172,7 +178,7 @@ pub(super) fn take_up(
 /// Something is due for a member of the group.
 pub(super) fn on_alarm(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     name: &Arc<str>,
     out: &mut Outcome<Groups>,
 ) {
@@ -194,7 +200,7 @@ pub(super) fn on_alarm(
 /// ConsumerGroupHeartbeat.
 pub(super) fn decide_heartbeat(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     from: Token,
     asked: ConsumerHeartbeat,
     out: &mut Outcome<Groups>,
@@ -230,7 +236,7 @@ pub(super) fn decide_heartbeat(
 /// A heartbeat to a group that is there.
 fn stay(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     name: &Arc<str>,
     group: &ConsumerGroup,
     beat: Heartbeat,
@@ -248,13 +254,13 @@ fn stay(
 /// and offsets stay.
 fn begin(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     name: Arc<str>,
     classic: Option<&Arc<ClassicValue>>,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
 ) -> Result<HeartbeatReply, Fault> {
-    let (mut life, mut effects) = (consumer::Soft::default(), Effects::default());
+    let (mut life, mut effects) = (consumer::Volatile::default(), Effects::default());
     let sight = soft.sight(&name);
     let inputs = inputs(seen, &sight, &name);
     let replied = heartbeat(&name, None, &mut life, inputs, beat, &mut effects)?;
@@ -270,7 +276,7 @@ fn begin(
 /// consumer group. If it cannot, Kafka reports that there is no such group.
 fn upgrade(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     name: &Arc<str>,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
@@ -286,7 +292,7 @@ fn upgrade(
             tracing::info!(group = %name, %why, "cannot become a consumer group");
             Fault::GroupIdNotFound
         })?;
-    let (mut life, mut effects) = (consumer::Soft::default(), Effects::default());
+    let (mut life, mut effects) = (consumer::Volatile::default(), Effects::default());
     let careful = !is_active(Mutant::WaitersForgotten);
     if careful {
         life.take_up(&group, &inputs.times, seen.at.now);
@@ -310,7 +316,7 @@ fn upgrade(
 /// JoinGroup of a member of the classic protocol to a consumer group with members.
 pub(super) fn decide_join(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     (name, group): (&Arc<str>, &ConsumerGroup),
     join: Join,
     out: &mut Outcome<Groups>,
@@ -356,7 +362,7 @@ pub(super) fn decide_join(
 /// SyncGroup of a member of the classic protocol.
 pub(super) fn decide_sync(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     (name, group): (&Arc<str>, &ConsumerGroup),
     sync: Sync,
 ) -> Result<Synced, GroupFault> {
@@ -380,7 +386,7 @@ pub(super) fn decide_sync(
 /// Heartbeat of a member of the classic protocol.
 pub(super) fn decide_classic_heartbeat(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     (name, group): (&Arc<str>, &ConsumerGroup),
     beat: request::Heartbeat,
 ) -> Result<(), GroupFault> {
@@ -400,7 +406,7 @@ pub(super) fn decide_classic_heartbeat(
 /// LeaveGroup from a consumer group.
 pub(super) fn decide_leave(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     (name, group): (&Arc<str>, &ConsumerGroup),
     leave: Leave,
     out: &mut Outcome<Groups>,

@@ -8,14 +8,14 @@ use super::consumer;
 use super::offsets::sweep::TOMBSTONE_BYTES;
 use super::records::{OffsetKey, Record};
 use super::request::{Described, DescribedMember, GroupFault, List, Listed};
-use super::{Group, Groups, Hard, Soft, share, streams};
+use super::{Group, Groups, Replicated, Volatile, share, streams};
 use crate::machine::{Observed, Outcome};
 
 /// Kafka's name of a group that is not there.
 const DEAD: &str = "Dead";
 
 /// Describes a classic group. A group of another type counts as missing here.
-pub(super) fn describe(hard: &Hard, soft: &Soft, name: String) -> Described {
+pub(super) fn describe(hard: &Replicated, soft: &Volatile, name: String) -> Described {
     let found = hard.groups.get(&name);
     let is_classic = |group: &Group<'_>| {
         matches!(group, Group::Classic(_)) && streams::find(hard, &name).is_none()
@@ -68,7 +68,7 @@ fn standing<'a>(group: Group<'a>, live: Option<&'a Live>) -> (&'static str, &'a 
 }
 
 /// The groups that are in one of the states and of one of the types.
-pub(super) fn list(hard: &Hard, soft: &Soft, asked: &List) -> Vec<Listed> {
+pub(super) fn list(hard: &Replicated, soft: &Volatile, asked: &List) -> Vec<Listed> {
     let among = |names: &[String], name: &str| {
         names.is_empty() || names.iter().any(|one| one.eq_ignore_ascii_case(name))
     };
@@ -95,7 +95,7 @@ pub(super) fn list(hard: &Hard, soft: &Soft, asked: &List) -> Vec<Listed> {
 /// as much as fits, and the client retries.
 pub(super) fn delete(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     name: &str,
     out: &mut Outcome<Groups>,
     room: &mut usize,

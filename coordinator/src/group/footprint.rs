@@ -17,7 +17,7 @@ use super::consumer::{ConsumerGroup, JOIN_EPOCH};
 use super::offsets::{METADATA_BYTES, pending, topic_bytes};
 use super::records::ClassicValue;
 use super::request::{CommitOffsets, ConsumerHeartbeat, Join, Request};
-use super::{Group, Groups, Hard, Soft, consumers};
+use super::{Group, Groups, Replicated, Volatile, consumers};
 use crate::machine::{Footprint, LISTED_WEIGHT};
 
 /// Bytes of each thing beyond its strings.
@@ -53,8 +53,8 @@ fn name_per_member(name: &str) -> usize {
 
 impl Footprint for Groups {
     fn sizes<'s>(
-        hard: &'s Hard,
-        soft: &'s Soft,
+        hard: &'s Replicated,
+        soft: &'s Volatile,
         from: Bound<&'s str>,
     ) -> impl Iterator<Item = (&'s str, usize)> {
         let stored = hard.groups.iter_from(from).map(|(name, group)| {
@@ -90,7 +90,7 @@ impl Footprint for Groups {
         })
     }
 
-    fn growth(hard: &Hard, soft: &Soft, request: &Request) -> usize {
+    fn growth(hard: &Replicated, soft: &Volatile, request: &Request) -> usize {
         let new = |name: &str| if hard.groups.contains(name) { 0 } else { listed(name) };
         match request {
             Request::Share(it) => it.growth(hard),
@@ -115,7 +115,7 @@ impl Footprint for Groups {
         }
     }
 
-    fn postpone_growth(hard: &Hard, request: &mut Request) -> bool {
+    fn postpone_growth(hard: &Replicated, request: &mut Request) -> bool {
         match request {
             Request::ConsumerHeartbeat(it) => consumers::find(hard, &it.group)
                 .is_some_and(|(_, group)| it.topics.postpone(it.beat.postponable(group))),
@@ -250,9 +250,9 @@ fn consumer_group(group: &ConsumerGroup) -> usize {
 
 /// The growth that the group's next request brings about, because topics have changed.
 fn due(
-    soft: &Soft,
+    soft: &Volatile,
     group: &ConsumerGroup,
-    life: &super::consumer::Soft,
+    life: &super::consumer::Volatile,
     view: &dyn Topics,
 ) -> usize {
     let matched = match view.postponed() {
@@ -265,7 +265,7 @@ fn due(
     new.sum::<usize>() + partitions * ASSIGNED_BYTES
 }
 
-fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
+fn join(hard: &Replicated, soft: &Volatile, join: &Join) -> usize {
     let live = soft.live.get(&*join.group);
     let consumers = consumers::find(hard, &join.group).map(|(_, group)| group);
     // A static member that has restarted comes without an id, and takes its own place.
@@ -320,8 +320,8 @@ fn join(hard: &Hard, soft: &Soft, join: &Join) -> usize {
 }
 
 fn heartbeat(
-    hard: &Hard,
-    soft: &Soft,
+    hard: &Replicated,
+    soft: &Volatile,
     ConsumerHeartbeat { group, beat, .. }: &ConsumerHeartbeat,
     topics: &dyn Topics,
 ) -> usize {
@@ -362,7 +362,7 @@ fn heartbeat(
         + wanted.map(assigned).sum::<usize>() * ASSIGNED_BYTES
 }
 
-fn commit(hard: &Hard, commit: &CommitOffsets) -> usize {
+fn commit(hard: &Replicated, commit: &CommitOffsets) -> usize {
     let is_pending = commit.transactional;
     let committed = hard.offsets.lookup(&commit.group);
     let mut bytes = if is_pending { pending::producer_bytes(&commit.group) } else { 0 };

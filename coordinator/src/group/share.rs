@@ -28,7 +28,7 @@ use engine::ids::{TopicId, TopicPartition};
 
 use super::consumer::topics::{Topics, View};
 use super::request::{self, GroupFault, Joined, Listed};
-use super::{Groups, Hard, Soft};
+use super::{Groups, Replicated, Volatile};
 use crate::machine::{LISTED_WEIGHT, Observed, Outcome, Token};
 
 pub mod assignor;
@@ -197,7 +197,7 @@ impl Request {
     }
 
     /// The estimated bytes that it would add. A save adds none: its refusal would stop all deliveries.
-    pub(super) fn growth(&self, hard: &Hard) -> usize {
+    pub(super) fn growth(&self, hard: &Replicated) -> usize {
         let group = hard.shares.get(&*self.group);
         let new = group.map_or(GROUP_BYTES + LISTED_WEIGHT * self.group.len(), |_| 0);
         let is_new = |topic: &TopicId| group.is_none_or(|it| !it.topics.contains_key(topic));
@@ -249,7 +249,7 @@ impl<'a> Decision<'a> {
     }
 
     fn check_type(&self) -> Result<(), Fault> {
-        let Hard { groups, pending, .. } = self.seen.hard;
+        let Replicated { groups, pending, .. } = self.seen.hard;
         let is_taken = self.group.is_none()
             && (groups.contains(&self.name) || pending.of_group(&self.name).next().is_some());
         if is_taken { Err(Fault::OtherType) } else { Ok(()) }
@@ -270,7 +270,7 @@ impl<'a> Decision<'a> {
 /// Decides a request about a share group.
 pub(super) fn decide(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     from: Token,
     Request { group, view, action }: Request,
     out: &mut Outcome<Groups>,
@@ -299,7 +299,10 @@ pub(super) fn decide(
 }
 
 /// The refusal of a request that would create a group of another type under the name of a share group.
-pub(super) fn name_conflict(hard: &Hard, request: &request::Request) -> Option<request::Reply> {
+pub(super) fn name_conflict(
+    hard: &Replicated,
+    request: &request::Request,
+) -> Option<request::Reply> {
     use request::{Reply, Request};
     let is_share = |name: &str| hard.shares.contains_key(name);
     match request {
@@ -319,7 +322,7 @@ pub(super) fn name_conflict(hard: &Hard, request: &request::Request) -> Option<r
 
 /// The share groups whose state and type are wanted.
 pub(super) fn list(
-    hard: &Hard,
+    hard: &Replicated,
     is_wanted: impl Fn(&str, &str) -> bool,
 ) -> impl Iterator<Item = Listed> {
     let wanted = hard.shares.iter().filter(move |(_, it)| is_wanted(it.state_name(), TYPE_NAME));

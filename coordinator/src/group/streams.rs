@@ -21,7 +21,7 @@ use engine::time::Instant;
 
 use super::consumer::topics::View;
 use super::request::{self, GroupFault, Joined};
-use super::{Group, Groups, Hard, Soft};
+use super::{Group, Groups, Replicated, Volatile};
 use crate::machine::{Observed, Outcome, Token};
 
 pub mod assignor;
@@ -258,7 +258,7 @@ impl Request {
     }
 
     /// The estimated bytes that it would add.
-    pub(super) fn growth(&self, hard: &Hard, soft: &Soft) -> usize {
+    pub(super) fn growth(&self, hard: &Replicated, soft: &Volatile) -> usize {
         let Some(beat) = self.heartbeat.as_ref().filter(|it| it.epoch >= 0) else { return 0 };
         let group = find(hard, &self.group).map(|it| it.1);
         let known = group.and_then(|it| it.members.get(&*beat.member));
@@ -277,7 +277,10 @@ impl Request {
 }
 
 /// The streams group of this name. A release without streams groups may have given the name to another type.
-pub(super) fn find<'a>(hard: &'a Hard, name: &str) -> Option<(&'a Arc<str>, &'a StreamsGroup)> {
+pub(super) fn find<'a>(
+    hard: &'a Replicated,
+    name: &str,
+) -> Option<(&'a Arc<str>, &'a StreamsGroup)> {
     let found = hard.streams.get_key_value(name)?;
     matches!(hard.groups.get(name), Some(Group::Classic(None))).then_some(found)
 }
@@ -285,7 +288,7 @@ pub(super) fn find<'a>(hard: &'a Hard, name: &str) -> Option<(&'a Arc<str>, &'a 
 /// Decides a request about a streams group.
 pub(super) fn decide(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     from: Token,
     Request { group, view, heartbeat, creation_error }: Request,
     out: &mut Outcome<Groups>,
@@ -313,7 +316,10 @@ pub(super) fn decide(
 }
 
 /// The refusal of a member of another protocol, while a streams group has members.
-pub(super) fn name_conflict(hard: &Hard, request: &request::Request) -> Option<request::Reply> {
+pub(super) fn name_conflict(
+    hard: &Replicated,
+    request: &request::Request,
+) -> Option<request::Reply> {
     use request::{Reply, Request};
     let is_used = |name: &str| find(hard, name).is_some_and(|(_, it)| !it.members.is_empty());
     match request {
@@ -329,7 +335,7 @@ pub(super) fn name_conflict(hard: &Hard, request: &request::Request) -> Option<r
 }
 
 /// Applies a record. After compaction a group's records may come in any order.
-pub(super) fn apply(hard: &mut Hard, Record { group: name, change }: &Record) {
+pub(super) fn apply(hard: &mut Replicated, Record { group: name, change }: &Record) {
     fn put<V: Clone>(map: &mut BTreeMap<Arc<str>, V>, id: &Arc<str>, value: &Option<V>) {
         match value {
             Some(value) => map.insert(id.clone(), value.clone()),

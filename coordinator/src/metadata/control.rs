@@ -26,7 +26,7 @@ use super::published::Published;
 use crate::cluster::features::METADATA_VERSION;
 use crate::cluster::{Cluster, Record};
 use crate::config::Config;
-use crate::controller::{AccessEdit, Controller, LinkChange, Reply, Request, Soft};
+use crate::controller::{AccessEdit, Controller, LinkChange, Reply, Request, Volatile};
 use crate::journal;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::Machine;
@@ -221,7 +221,7 @@ impl<E: Env> Control<E> {
     }
 
     /// Gives the controller news that is no request, if it is active.
-    pub fn tell(&self, news: impl FnOnce(&mut Soft)) {
+    pub fn tell(&self, news: impl FnOnce(&mut Volatile)) {
         if self.0.quorum.leading().is_ok_and(|term| term.is_some()) {
             self.0.driver.change_soft(news);
             self.0.driver.wake();

@@ -30,7 +30,7 @@ const SLICE_PAUSE: Duration = Duration::from_micros(1);
 /// The log under a machine.
 pub trait Log<M: Machine, C: PendingCommit> {
     /// The state after all appended records, committed or not.
-    fn hard(&self) -> impl Deref<Target = M::Hard>;
+    fn hard(&self) -> impl Deref<Target = M::Replicated>;
     /// Appends and applies all records, or none.
     fn append(&mut self, records: &[M::Record], wall: Timestamp) -> Result<(), ProposeError>;
     /// The exclusive end of the committed records.
@@ -56,7 +56,7 @@ pub struct Driver<E: Env, M: Machine, C> {
 }
 
 struct State<M: Machine, C> {
-    soft: M::Soft,
+    soft: M::Volatile,
     /// [`Machine::begin`] has set `soft` up.
     begun: bool,
     next_token: u64,
@@ -172,11 +172,11 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         })
     }
 
-    pub fn with_soft<T>(&self, look: impl FnOnce(&M::Soft) -> T) -> T {
+    pub fn with_soft<T>(&self, look: impl FnOnce(&M::Volatile) -> T) -> T {
         look(&self.state.borrow().soft)
     }
 
-    pub fn change_soft(&self, change: impl FnOnce(&mut M::Soft)) {
+    pub fn change_soft(&self, change: impl FnOnce(&mut M::Volatile)) {
         change(&mut self.state.borrow_mut().soft);
     }
 
@@ -193,12 +193,12 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     }
 
     /// Takes the soft state and the next token. The state may still name the tokens of callers that have left.
-    pub fn take_soft(&self) -> (M::Soft, u64) {
+    pub fn take_soft(&self) -> (M::Volatile, u64) {
         let state = &mut *self.state.borrow_mut();
         (std::mem::take(&mut state.soft), state.next_token)
     }
 
-    pub fn put_soft(&self, soft: M::Soft, next_token: u64) {
+    pub fn put_soft(&self, soft: M::Volatile, next_token: u64) {
         let state = &mut *self.state.borrow_mut();
         (state.soft, state.next_token, state.begun) = (soft, next_token, true);
     }
@@ -246,7 +246,7 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     fn act(
         &self,
         log: &mut impl Log<M, C>,
-        act: impl FnOnce(Observed<'_, M>, &mut M::Soft, &mut Outcome<M>),
+        act: impl FnOnce(Observed<'_, M>, &mut M::Volatile, &mut Outcome<M>),
     ) -> Result<(), ProposeError> {
         let env = &self.env;
         let random = [env.random(), env.random()];

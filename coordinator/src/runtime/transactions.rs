@@ -51,7 +51,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
 }
 
 /// Applies a log entry if it is below `bound`.
-pub(super) fn apply<M: Machine>(hard: &mut M::Hard, bound: Offset, entry: Entry<M::Record>) {
+pub(super) fn apply<M: Machine>(hard: &mut M::Replicated, bound: Offset, entry: Entry<M::Record>) {
     match entry {
         Entry::Record { at, .. } | Entry::End { at, .. } if at >= bound => {}
         Entry::Record { at, of: None, record } => M::apply(hard, at, &record),

@@ -12,8 +12,8 @@ use crate::machine::Machine;
 pub struct Suspended<M: Machine> {
     epoch: LeaderEpoch,
     applied: Offset,
-    hard: M::Hard,
-    soft: M::Soft,
+    hard: M::Replicated,
+    soft: M::Volatile,
     next_token: u64,
 }
 

@@ -1,11 +1,14 @@
 //! DescribeTransactions and ListTransactions.
 
 use super::request::{Described, Fault, List, Listed};
-use super::{Hard, Transactions};
+use super::{Replicated, Transactions};
 use crate::machine::Observed;
 
 /// Each id in full, as asked.
-pub(super) fn describe(hard: &Hard, ids: Vec<String>) -> Vec<(String, Result<Described, Fault>)> {
+pub(super) fn describe(
+    hard: &Replicated,
+    ids: Vec<String>,
+) -> Vec<(String, Result<Described, Fault>)> {
     let describe = |id: String| {
         let described = match hard.get(&*id) {
             _ if id.is_empty() => Err(Fault::InvalidRequest),

@@ -7,13 +7,13 @@ use engine::mutants::is_active;
 
 use super::request::{Decision, EndTxn, Fault, Producer};
 use super::state::{EPOCH_MAX, State, Transaction};
-use super::{Alarm, Mutant, Soft, Transactions, remember};
+use super::{Alarm, Mutant, Transactions, Volatile, remember};
 use crate::machine::{Observed, Outcome};
 
 /// Decides a transaction for its client. Returns the producer of the next one.
 pub(super) fn end(
     seen: Observed<'_, Transactions>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     end: EndTxn,
     out: &mut Outcome<Transactions>,
 ) -> Result<Producer, Fault> {
@@ -80,7 +80,7 @@ pub(super) fn end(
 /// the next epoch; otherwise another one takes over.
 pub(super) fn fence(
     seen: Observed<'_, Transactions>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     id: &Arc<str>,
     known: &Transaction,
     goes_on: bool,
@@ -102,7 +102,7 @@ pub(super) fn fence(
 
 /// Records a decision and emits its markers. Returns the client's producer from now on.
 fn decide(
-    soft: &mut Soft,
+    soft: &mut Volatile,
     id: &Arc<str>,
     decided: Transaction,
     out: &mut Outcome<Transactions>,

@@ -9,14 +9,14 @@ use engine::mutants::is_active;
 
 use super::request::{AddPartitions, Fault, Missing, Producer};
 use super::state::{State, Transaction};
-use super::{Mutant, Soft, Transactions, remember};
+use super::{Mutant, Transactions, Volatile, remember};
 use crate::group::records::bytes::STRING_BYTES_MAX;
 use crate::machine::{Observed, Outcome};
 
 /// Decides for one transaction after the other.
 pub(super) fn add(
     seen: Observed<'_, Transactions>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     all: Vec<AddPartitions>,
     out: &mut Outcome<Transactions>,
 ) -> Vec<(String, Result<Missing, Fault>)> {
@@ -38,7 +38,7 @@ pub(super) fn add(
 
 fn add_one(
     seen: Observed<'_, Transactions>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     add: &AddPartitions,
     room: &mut usize,
     out: &mut Outcome<Transactions>,

@@ -8,14 +8,14 @@ use engine::mutants::is_active;
 
 use super::request::{Fault, InitProducerId, Producer};
 use super::state::{EPOCH_MAX, State, Transaction};
-use super::{Mutant, Soft, Transactions, end, remember};
+use super::{Mutant, Transactions, Volatile, end, remember};
 use crate::group::records::bytes::STRING_BYTES_MAX;
 use crate::machine::{Observed, Outcome};
 
 /// The producer that the transactional id has from now on.
 pub(super) fn init(
     seen: Observed<'_, Transactions>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     init: InitProducerId,
     out: &mut Outcome<Transactions>,
 ) -> Result<Producer, Fault> {

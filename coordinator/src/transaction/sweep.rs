@@ -7,14 +7,14 @@ use std::sync::Arc;
 use super::config::{LOOKS_MAX, STEP_PAUSE, TOMBSTONES_MAX};
 use super::records::Record;
 use super::state::{State, Transaction};
-use super::{Alarm, Soft, Transactions};
+use super::{Alarm, Transactions, Volatile};
 use crate::machine::{Observed, Outcome};
 
 /// Upper bound of a tombstone's size in the log beyond its id, in bytes.
 const TOMBSTONE_BYTES: usize = 64;
 
 /// The next walk begins an interval from now.
-pub(super) fn begin(seen: Observed<'_, Transactions>, soft: &mut Soft) {
+pub(super) fn begin(seen: Observed<'_, Transactions>, soft: &mut Volatile) {
     let pause = seen.config.id_expiration_check.max(STEP_PAUSE);
     soft.timers.set(Alarm::Sweep, seen.at.now.after(pause));
 }
@@ -22,7 +22,7 @@ pub(super) fn begin(seen: Observed<'_, Transactions>, soft: &mut Soft) {
 /// Looks at some more ids.
 pub(super) fn step(
     seen: Observed<'_, Transactions>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     out: &mut Outcome<Transactions>,
 ) {
     let from = soft.swept.take().map_or(Bound::Unbounded, Bound::Excluded);

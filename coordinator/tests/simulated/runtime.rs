@@ -77,8 +77,8 @@ struct Memory {
 
 impl Machine for Sum {
     type Config = Duration;
-    type Hard = Memory;
-    type Soft = BTreeMap<Token, Instant>;
+    type Replicated = Memory;
+    type Volatile = BTreeMap<Token, Instant>;
     type Request = Ask;
     type Reply = Said;
     type Record = Note;

@@ -3,7 +3,7 @@
 use coordinator::cluster::{DirectoryId, Incarnation, Partition, Record};
 use coordinator::config::Config;
 use coordinator::controller::{
-    Controller, HealingMutant, Heartbeat, IsrChange, Loss, Registration, Reply, Request, Soft,
+    Controller, HealingMutant, Heartbeat, IsrChange, Loss, Registration, Reply, Request, Volatile,
 };
 use coordinator::machine::{Machine, Token};
 use engine::ids::{BrokerId, Offset, TopicPartition};
@@ -76,7 +76,7 @@ fn run(seed: u64) {
         let epoch = c.cluster.broker(broker).map(|it| it.epoch);
         let request = match random.index(40) {
             0 => {
-                c.soft = Soft::default();
+                c.soft = Volatile::default();
                 Some(Request::PurgedTopics { broker, topics: Vec::new() })
             }
             1 => Some(Request::UnregisterBroker { broker }),

@@ -7,7 +7,7 @@ use super::*;
 use crate::cluster::acl::{Operation, PatternType, Permission};
 use crate::cluster::features::METADATA_VERSION;
 use crate::config::Config;
-use crate::controller::{Reply, Request, Soft};
+use crate::controller::{Reply, Request, Volatile};
 use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::{self, Machine, Moment, Outcome};
 use crate::records::snapshot;
@@ -18,7 +18,7 @@ const INVALID: Option<RefusalKind> = Some(RefusalKind::RequestInvalid);
 #[derive(Default)]
 struct Bench {
     cluster: Cluster,
-    soft: Soft,
+    soft: Volatile,
     now_ms: i64,
 }
 

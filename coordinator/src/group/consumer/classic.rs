@@ -13,7 +13,7 @@ use super::heartbeat::{find, replace};
 use super::pending::{DEPARTURE_BYTES_MAX, PendingGroup};
 use super::records::{ClassicMember, Current, MemberState, MemberValue};
 use super::soft::{Alarm, millis};
-use super::{ConsumerContext, ConsumerGroup, Effects, Fault, Soft};
+use super::{ConsumerContext, ConsumerGroup, Effects, Fault, Volatile};
 use crate::group::GROUP_PROTOCOLS_MAX;
 use crate::group::config::RECORDS_BYTES_MAX;
 
@@ -67,7 +67,7 @@ pub struct Present {
 pub fn join(
     name: &Arc<str>,
     group: &ConsumerGroup,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     inputs: ConsumerContext<'_>,
     join: Join,
     out: &mut Effects,
@@ -196,7 +196,7 @@ fn find_classic<'g>(group: &'g ConsumerGroup, present: &Present) -> Result<Found
 /// is the protocol that the member names, if any.
 pub fn sync(
     group: &ConsumerGroup,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     inputs: ConsumerContext<'_>,
     present: &Present,
     protocol: Option<&str>,
@@ -223,7 +223,7 @@ pub fn sync(
 /// on, the member must revoke partitions, or partitions that it waits for are free.
 pub fn heartbeat(
     group: &ConsumerGroup,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     inputs: ConsumerContext<'_>,
     present: &Present,
 ) -> Result<(), Fault> {
@@ -249,7 +249,7 @@ pub fn heartbeat(
 /// target. A due one counts here, because the group may have no member whose heartbeat computes it.
 fn is_behind(
     group: &ConsumerGroup,
-    soft: &Soft,
+    soft: &Volatile,
     inputs: ConsumerContext<'_>,
     current: &Current,
 ) -> bool {
@@ -257,7 +257,7 @@ fn is_behind(
     current.epoch < if is_due { group.epoch() } else { group.target_epoch() }
 }
 
-fn rejoin(soft: &mut Soft, id: &Arc<str>, value: &MemberValue, inputs: ConsumerContext<'_>) {
+fn rejoin(soft: &mut Volatile, id: &Arc<str>, value: &MemberValue, inputs: ConsumerContext<'_>) {
     soft.set_once(id, Alarm::Join, inputs.at.now.after(millis(value.rebalance_ms)));
 }
 
@@ -266,7 +266,7 @@ fn rejoin(soft: &mut Soft, id: &Arc<str>, value: &MemberValue, inputs: ConsumerC
 pub fn leave(
     name: &Arc<str>,
     group: &ConsumerGroup,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     inputs: ConsumerContext<'_>,
     leavers: &[(String, Option<String>)],
     out: &mut Effects,

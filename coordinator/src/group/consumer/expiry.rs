@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use super::pending::PendingGroup;
-use super::{ConsumerContext, ConsumerGroup, Effects, Soft};
+use super::{ConsumerContext, ConsumerGroup, Effects, Volatile};
 
 /// Handles the deadlines of `group` that are due by `inputs.at.now`, until the records fill a batch.
 /// The rest stay due.
 pub fn expire(
     name: &Arc<str>,
     group: &ConsumerGroup,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     inputs: ConsumerContext<'_>,
     out: &mut Effects,
 ) {

@@ -13,7 +13,7 @@ use super::records::{Change, Current, MemberState, MemberValue};
 use super::topics::Postponed;
 use super::{
     AWAY_EPOCH, ConsumerContext, ConsumerGroup, Effects, Fault, JOIN_EPOCH, LEAVE_EPOCH, Mutant,
-    Soft,
+    Volatile,
 };
 use crate::group::assignor::{Assignor, Partitions};
 
@@ -80,7 +80,7 @@ pub struct HeartbeatReply {
 pub fn heartbeat(
     name: &Arc<str>,
     group: Option<&ConsumerGroup>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     inputs: ConsumerContext<'_>,
     mut beat: Heartbeat,
     out: &mut Effects,
@@ -152,7 +152,7 @@ fn check(name: &str, beat: &Heartbeat, inputs: ConsumerContext<'_>) -> Result<()
 fn join_or_stay(
     name: &Arc<str>,
     group: Option<&ConsumerGroup>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     inputs: ConsumerContext<'_>,
     beat: &Heartbeat,
     out: &mut Effects,
@@ -284,7 +284,7 @@ fn predecessor(
 /// Gives the place of `old`, and all that it had, to `new`, which begins in epoch 0.
 pub(super) fn replace(
     pending: &mut PendingGroup<'_>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     old: &Arc<str>,
     new: &Arc<str>,
 ) {
@@ -339,7 +339,7 @@ fn merge(known: Option<&MemberValue>, beat: &Heartbeat) -> MemberValue {
 fn leave(
     name: &Arc<str>,
     group: &ConsumerGroup,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     inputs: ConsumerContext<'_>,
     beat: &Heartbeat,
     out: &mut Effects,

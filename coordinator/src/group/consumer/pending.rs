@@ -8,7 +8,7 @@ use super::convert::{ClassicConsumer, ClassicGroup};
 use super::names::{GROUP_NAMES_MAX, GROUP_WISHES_MAX};
 use super::patterns::{Amount, Found, Seen};
 use super::records::{Change, Current, GroupValue, MemberValue, PatternValue};
-use super::soft::Soft;
+use super::soft::Volatile;
 use super::topics::{Postponed, Topics, UNKNOWN};
 use super::{ConsumerConfig, ConsumerGroup, Fault, Mutant, Record, Times};
 use crate::group::assignor::Partitions;
@@ -125,7 +125,7 @@ impl<'a> PendingGroup<'a> {
 
     /// Removes a member and all its stored state. Returns the size of the records for that, in
     /// bytes.
-    pub(super) fn remove_member(&mut self, id: &Arc<str>, soft: &mut Soft) -> usize {
+    pub(super) fn remove_member(&mut self, id: &Arc<str>, soft: &mut Volatile) -> usize {
         let first = self.changes.len();
         soft.forget(id);
         if self.group().currents.contains_key(id) {
@@ -150,7 +150,7 @@ impl<'a> PendingGroup<'a> {
 
     /// Stores the known matches of the members' patterns, as far as there is room. Returns whether none is left
     /// for a later request.
-    fn resolve_patterns(&mut self, soft: &mut Soft, seen: Seen) -> bool {
+    fn resolve_patterns(&mut self, soft: &mut Volatile, seen: Seen) -> bool {
         let (topics, group) = (self.inputs.topics, self.before);
         let follows = topics.postponed() == Postponed::Nothing;
         let due = group.map(|it| it.to_compare(soft, seen, |text| topics.matching(text)));
@@ -203,7 +203,7 @@ impl<'a> PendingGroup<'a> {
 
     /// Begins a new epoch if `bump` is set or the topics have changed since the current epoch.
     /// Computes a new target if the current one is from an older epoch and has stood long enough.
-    pub(super) fn advance(&mut self, soft: &mut Soft, bump: bool) {
+    pub(super) fn advance(&mut self, soft: &mut Volatile, bump: bool) {
         let seen = (self.inputs.topics.changed(), self.inputs.topics.looks());
         let postponed = self.inputs.topics.postponed();
         if bump || soft.topics_seen != Some(seen) && postponed != Postponed::Target {
@@ -305,7 +305,11 @@ impl<'a> PendingGroup<'a> {
 
     /// Refuses a change that exceeds one batch of the log, names too many topics, or brings a
     /// `pattern` for which there is no room. The whole change must then be discarded.
-    pub(super) fn check_size(&self, soft: &mut Soft, pattern: Option<&str>) -> Result<(), Fault> {
+    pub(super) fn check_size(
+        &self,
+        soft: &mut Volatile,
+        pattern: Option<&str>,
+    ) -> Result<(), Fault> {
         let most = self.inputs.config.records_bytes_max;
         let fault = if pattern.is_some_and(|text| !self.group().patterns.contains_key(text)) {
             Fault::TooManyPatterns
@@ -338,7 +342,7 @@ impl<'a> PendingGroup<'a> {
     /// `None` if it does not report them. Returns `None` if the member must start over.
     pub(super) fn reconcile(
         &mut self,
-        soft: &mut Soft,
+        soft: &mut Volatile,
         id: &Arc<str>,
         owned: Option<&Partitions>,
     ) -> Option<Arc<Current>> {
@@ -356,7 +360,7 @@ impl<'a> PendingGroup<'a> {
 
     /// After members have left, begins a new epoch, even if the group is empty. If the last member
     /// of the consumer protocol has left, converts the rest to a classic group instead.
-    pub(super) fn settle(mut self, soft: &mut Soft, out: &mut Effects) {
+    pub(super) fn settle(mut self, soft: &mut Volatile, out: &mut Effects) {
         if !self.downgrade(soft, out) {
             let hash = match self.inputs.topics.version() {
                 // No request has arrived in this leader epoch yet. The first one checks again.
@@ -371,7 +375,7 @@ impl<'a> PendingGroup<'a> {
     }
 
     /// Converts to a classic group if only classic members are left. Returns whether it did.
-    pub(super) fn downgrade(&mut self, soft: &mut Soft, out: &mut Effects) -> bool {
+    pub(super) fn downgrade(&mut self, soft: &mut Volatile, out: &mut Effects) -> bool {
         let fits = |classic: &ClassicGroup| {
             let mut bytes: usize = classic.members.iter().map(ClassicConsumer::bytes).sum();
             self.group().tombstones().into_iter().all(|change| {
@@ -384,7 +388,7 @@ impl<'a> PendingGroup<'a> {
             for change in self.group().tombstones() {
                 self.put(change);
             }
-            *soft = Soft::default();
+            *soft = Volatile::default();
         }
         out.downgraded.is_some()
     }

@@ -1,5 +1,5 @@
 //! A group's soft state: the last contact with each member, and the deadlines. A machine that takes
-//! over rebuilds it ([`Soft::take_up`]).
+//! over rebuilds it ([`Volatile::take_up`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) enum Alarm {
 
 /// The soft state of one group.
 #[derive(Clone, Default, Debug)]
-pub struct Soft {
+pub struct Volatile {
     by_time: BTreeSet<(Instant, Alarm, Arc<str>)>,
     by_alarm: BTreeMap<(Arc<str>, Alarm), Instant>,
     /// The state that the group's epoch reflects: when topics last changed, and how many times
@@ -42,7 +42,7 @@ pub struct Soft {
     pub(super) patterns: Amount,
 }
 
-impl Soft {
+impl Volatile {
     /// Whether the last target has stood for the group's assignment interval.
     pub(super) fn may_assign(&self, times: &Times, now: Instant) -> bool {
         self.assigned_at.is_none_or(|at| now.since(at) >= times.assignment_interval)

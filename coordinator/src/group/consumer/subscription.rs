@@ -39,7 +39,11 @@ impl ConsumerGroup {
     }
 
     /// How many more partitions the next target may have. `life` tells whether one can be due.
-    pub(in crate::group) fn untargeted(&self, life: &super::Soft, topics: &dyn Topics) -> usize {
+    pub(in crate::group) fn untargeted(
+        &self,
+        life: &super::Volatile,
+        topics: &dyn Topics,
+    ) -> usize {
         if self.epoch == self.target_epoch
             && life.topics_seen.is_some_and(|(changed, _)| changed >= topics.changed())
         {
@@ -58,7 +62,7 @@ impl ConsumerGroup {
     /// The one that has waited longest comes first. The request's charge and its decision both go by this.
     pub(super) fn to_compare(
         &self,
-        life: &super::Soft,
+        life: &super::Volatile,
         seen: Seen,
         matching: impl Fn(&str) -> Option<Found>,
     ) -> (Vec<Arc<str>>, bool) {
@@ -79,7 +83,7 @@ impl ConsumerGroup {
     /// `known` has the machine's matches, and `topics` is the view of the request.
     pub(in crate::group) fn unresolved(
         &self,
-        life: &super::Soft,
+        life: &super::Volatile,
         known: &View,
         topics: &dyn Topics,
     ) -> Vec<(usize, usize)> {

@@ -11,7 +11,7 @@ use crate::group::offsets::sweep::TOMBSTONE_BYTES;
 use crate::group::records::bytes::STRING_BYTES_MAX;
 use crate::group::records::{OffsetKey, OffsetValue, Record};
 use crate::group::request::{CommitOffsets, DeleteOffsets, GroupFault, Outcomes, Reply, expiry};
-use crate::group::{Group, Hard, streams};
+use crate::group::{Group, Replicated, streams};
 use crate::link::groups::REWIND;
 use crate::link::{COPIER, GroupMutant};
 use crate::machine::Token;
@@ -21,7 +21,7 @@ const RECORD_OVERHEAD: usize = 64;
 
 /// Decides a commit. `live` is the group's live state, if it is a classic group that has one.
 pub(in crate::group) fn commit(
-    hard: &Hard,
+    hard: &Replicated,
     live: Option<&mut Live>,
     topics: &View,
     context: &mut ClassicContext<'_>,
@@ -56,7 +56,7 @@ fn check_names(request: &CommitOffsets) -> Result<(), GroupFault> {
 
 /// Whether the client may commit. One partition that it has lost fails them all, as in Kafka.
 fn admit(
-    hard: &Hard,
+    hard: &Replicated,
     live: Option<&mut Live>,
     seen: &View,
     context: &mut ClassicContext<'_>,
@@ -109,7 +109,7 @@ fn admit(
 
 /// Writes a record for each valid offset. A link's copy leaves a later one alone.
 fn record(
-    hard: &Hard,
+    hard: &Replicated,
     seen: &View,
     context: &mut ClassicContext<'_>,
     request: &CommitOffsets,
@@ -167,7 +167,7 @@ fn is_too_long(metadata: &str, max: usize) -> bool {
 /// Decides which offsets a user's request deletes. If that takes more than `room` bytes of records,
 /// deletes the first ones, and the client retries.
 pub(in crate::group) fn delete(
-    hard: &Hard,
+    hard: &Replicated,
     live: Option<&Live>,
     request: DeleteOffsets,
     records: &mut Vec<Record>,

@@ -10,14 +10,18 @@ use super::sweep::is_gone;
 use crate::group::request::{
     ANSWER_BYTES_MAX, CommittedOffset, FetchOffsets, Fetched, FetchedOffset, GroupFault,
 };
-use crate::group::{Group, Hard, Soft, streams};
+use crate::group::{Group, Replicated, Volatile, streams};
 
 /// Most bytes of metadata that are returned for one group. A client with more asks for fewer partitions.
 const METADATA_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 
 /// One group's committed offsets. A missing group has none, which is not an error. A member of a
 /// consumer group must send its current epoch. An offset of a deleted topic counts as removed.
-pub(in crate::group) fn fetch(hard: &Hard, soft: &Soft, request: FetchOffsets) -> Fetched {
+pub(in crate::group) fn fetch(
+    hard: &Replicated,
+    soft: &Volatile,
+    request: FetchOffsets,
+) -> Fetched {
     let group = request.group;
     if let Some(Group::Consumer(members)) = hard.groups.get(&group) {
         let (member, epoch) = match &request.member {
@@ -69,7 +73,7 @@ pub(in crate::group) fn fetch(hard: &Hard, soft: &Soft, request: FetchOffsets) -
 }
 
 fn all(
-    hard: &Hard,
+    hard: &Replicated,
     group: &str,
     told: impl Fn(&str, i32, Option<&Committed>) -> FetchedOffset,
 ) -> Vec<(String, Vec<FetchedOffset>)> {

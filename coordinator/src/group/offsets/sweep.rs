@@ -24,7 +24,7 @@ use crate::group::mutant::Mutant;
 use crate::group::records::{ClassicValue, OffsetKey, Record};
 use crate::group::streams::{self, StreamsGroup};
 use crate::group::timers::{Alarm, Timers};
-use crate::group::{Group, Groups, Soft};
+use crate::group::{Group, Groups, Volatile};
 use crate::machine::Observed;
 
 /// Upper bound of a tombstone's size in the log beyond its names, in bytes.
@@ -126,7 +126,7 @@ pub(super) fn is_gone(
 /// One step of a walk; begins one if none is under way.
 pub(in crate::group) fn step(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     records: &mut Vec<Record>,
 ) {
     let now = seen.at.now;

@@ -18,7 +18,7 @@ use crate::group::assignor::Partitions;
 use crate::group::consumer::times::Times;
 use crate::group::consumer::topics::{Topics, View};
 use crate::group::timers::Alarm;
-use crate::group::{Groups, NAME_BYTES_MAX, Soft};
+use crate::group::{Groups, NAME_BYTES_MAX, Volatile};
 use crate::machine::{Observed, Outcome};
 
 /// The epoch with which a member joins.
@@ -157,7 +157,7 @@ fn admit<'a>(decision: &Decision<'a>, beat: &Heartbeat) -> Result<Option<&'a Mem
 
 pub(super) fn heartbeat(
     decision: &mut Decision<'_>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     beat: Heartbeat,
 ) -> Result<HeartbeatReply, Fault> {
     let known = admit(decision, &beat)?;
@@ -215,7 +215,7 @@ pub(super) fn heartbeat(
 /// Returns that epoch.
 fn retarget(
     decision: &mut Decision<'_>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     sender: (&Arc<str>, &Member),
     mut is_changed: bool,
     times: &Times,
@@ -248,7 +248,7 @@ fn retarget(
 }
 
 /// Removes a member, if it is one. Its records return when its connections close or its locks expire.
-fn remove(decision: &mut Decision<'_>, soft: &mut Soft, id: &Arc<str>) {
+fn remove(decision: &mut Decision<'_>, soft: &mut Volatile, id: &Arc<str>) {
     let Some(group) = decision.group.filter(|group| group.members.contains_key(id)) else { return };
     decision.record(Change::Member(id.clone(), None));
     decision.record(Change::Epoch(Some(group.epoch + 1)));
@@ -262,7 +262,7 @@ fn remove(decision: &mut Decision<'_>, soft: &mut Soft, id: &Arc<str>) {
 /// A member's session has expired.
 pub(in crate::group) fn on_silence(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     (group, member): (&str, &Arc<str>),
     out: &mut Outcome<Groups>,
 ) {
@@ -272,7 +272,7 @@ pub(in crate::group) fn on_silence(
 
 /// Starts the sessions of the members that a new coordinator finds. Their groups' own timeouts are not known yet,
 /// so each gets the longest, until a heartbeat of its group arrives.
-pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Soft) {
+pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Volatile) {
     let until = seen.at.now.after(Duration::from_millis(seen.config.share.session_ms.max.into()));
     for (name, group) in &seen.hard.shares {
         for id in group.members.keys() {
@@ -282,7 +282,7 @@ pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Soft) {
     }
 }
 
-pub(super) fn describe(decision: &Decision<'_>, soft: &Soft) -> Result<Described, Fault> {
+pub(super) fn describe(decision: &Decision<'_>, soft: &Volatile) -> Result<Described, Fault> {
     let group @ ShareGroup { epoch, members, .. } = decision.existing()?;
     Ok(Described {
         state: group.state_name(),

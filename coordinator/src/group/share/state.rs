@@ -14,7 +14,7 @@ use super::{Decision, Fault, Mutant, ShareGroup};
 use crate::group::config::STEP_PAUSE;
 use crate::group::consumer::topics::{Topics, View};
 use crate::group::timers::Alarm;
-use crate::group::{Groups, Soft};
+use crate::group::{Groups, Volatile};
 use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::{Observed, Outcome};
 
@@ -149,7 +149,7 @@ pub(super) fn offsets(group: Option<&ShareGroup>) -> Offsets {
 /// Sets the starts of partitions. Creates the group, so that it can be given its starts before its first member.
 pub(super) fn reset(
     decision: &mut Decision<'_>,
-    soft: &Soft,
+    soft: &Volatile,
     starts: Vec<(TopicPartition, Option<u64>)>,
 ) -> Result<(), Fault> {
     decision.check_name()?;
@@ -206,7 +206,7 @@ pub(super) fn forget_topic(
 }
 
 /// Has the state of deleted topics removed soon.
-pub(in crate::group) fn sweep_soon(seen: Observed<'_, Groups>, soft: &mut Soft) {
+pub(in crate::group) fn sweep_soon(seen: Observed<'_, Groups>, soft: &mut Volatile) {
     if !seen.hard.shares.is_empty() {
         soft.timers.set(Alarm::ShareSweep, seen.at.now.after(STEP_PAUSE));
     }
@@ -215,7 +215,7 @@ pub(in crate::group) fn sweep_soon(seen: Observed<'_, Groups>, soft: &mut Soft) 
 /// Removes the state of deleted topics, one batch at a time.
 pub(in crate::group) fn sweep(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     out: &mut Outcome<Groups>,
 ) {
     let mut room = seen.config.records_bytes_max;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::records::Member;
 use super::topology::{Plan, Status, Topology};
 use super::{Fault, Live, StreamsGroup, TaskOffsets, Tasks, find};
-use crate::group::{Hard, Soft};
+use crate::group::{Replicated, Volatile};
 
 /// A streams group in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl StreamsGroup {
     }
 }
 
-pub(super) fn describe(hard: &Hard, soft: &Soft, name: &str) -> Result<Described, Fault> {
+pub(super) fn describe(hard: &Replicated, soft: &Volatile, name: &str) -> Result<Described, Fault> {
     let is_other = hard.groups.contains(name) || hard.shares.contains_key(name);
     let (_, group) =
         find(hard, name).ok_or(if is_other { Fault::OtherType } else { Fault::GroupIdNotFound })?;

@@ -18,7 +18,7 @@ use super::{
 use crate::group::consumer::topics::Topics;
 use crate::group::consumer::{self, JOIN_EPOCH};
 use crate::group::timers::Alarm;
-use crate::group::{Group, Groups, Record, Soft};
+use crate::group::{Group, Groups, Record, Volatile};
 use crate::machine::{Observed, Outcome};
 
 /// The epoch with which a member leaves.
@@ -163,7 +163,7 @@ struct Decision<'a> {
 
 pub(super) fn decide(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     name: &str,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
@@ -191,7 +191,7 @@ pub(super) fn decide(
 /// The records that end an empty group of another type. Its offsets stay.
 fn make_room(
     seen: Observed<'_, Groups>,
-    soft: &Soft,
+    soft: &Volatile,
     name: &Arc<str>,
     epoch: i32,
 ) -> Result<Vec<Record>, Fault> {
@@ -278,7 +278,7 @@ impl Decision<'_> {
         Alarm::StreamsMember(self.name.clone(), member.clone())
     }
 
-    fn leave(&mut self, soft: &mut Soft, beat: &Heartbeat) -> HeartbeatReply {
+    fn leave(&mut self, soft: &mut Volatile, beat: &Heartbeat) -> HeartbeatReply {
         if beat.shuts_down {
             live_of(self.seen, soft, &self.name).shutdown_by.get_or_insert(self.id.clone());
         }
@@ -296,7 +296,7 @@ impl Decision<'_> {
 
     fn stay(
         &mut self,
-        soft: &mut Soft,
+        soft: &mut Volatile,
         beat: Heartbeat,
         topology: &Arc<Topology>,
     ) -> HeartbeatReply {
@@ -568,14 +568,18 @@ impl Live {
     }
 }
 
-fn live_of<'s>(seen: Observed<'_, Groups>, soft: &'s mut Soft, name: &Arc<str>) -> &'s mut Live {
+fn live_of<'s>(
+    seen: Observed<'_, Groups>,
+    soft: &'s mut Volatile,
+    name: &Arc<str>,
+) -> &'s mut Live {
     let endpoints_epoch = (seen.at.random[1] >> 34) as i32 + 1;
     soft.streams.entry(name.clone()).or_insert_with(|| Live { endpoints_epoch, ..Live::default() })
 }
 
 /// Removes a member. Its tasks are released at once.
 fn remove(
-    soft: &mut Soft,
+    soft: &mut Volatile,
     (name, group): (&Arc<str>, &StreamsGroup),
     id: &Arc<str>,
     records: &mut Vec<Record>,
@@ -601,7 +605,7 @@ fn remove(
 /// A member has been silent for its session, or has not revoked its tasks in time.
 pub(in crate::group) fn on_timeout(
     seen: Observed<'_, Groups>,
-    soft: &mut Soft,
+    soft: &mut Volatile,
     (name, member): (&Arc<str>, &Arc<str>),
     out: &mut Outcome<Groups>,
 ) {
@@ -613,7 +617,7 @@ pub(in crate::group) fn on_timeout(
 
 /// Starts the sessions of the members that a new coordinator finds. Their groups' own timeouts are not known yet,
 /// so each gets the longest, until a heartbeat of its group arrives.
-pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Soft) {
+pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Volatile) {
     let config = &seen.config.streams;
     let until = seen.at.now.after(Duration::from_millis(config.session_ms.max.into()));
     for (name, group) in seen.hard.streams.iter().filter(|_| !is_active(Mutant::SessionsNotTakenUp))

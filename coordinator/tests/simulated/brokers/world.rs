@@ -10,7 +10,7 @@ use coordinator::cluster::{
 use coordinator::config::Config;
 use coordinator::controller::{
     Assignment, Controller, Heartbeat, IsrChange, Loss, NewTopic, Past, Reassignment, RefusalKind,
-    Registration, Reply, Request, Soft,
+    Registration, Reply, Request, Volatile,
 };
 use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
 use coordinator::records::snapshot;
@@ -74,7 +74,7 @@ struct Node {
 pub struct World {
     config: Config,
     hard: Cluster,
-    soft: Soft,
+    soft: Volatile,
     pub log: Vec<Record>,
     now: Instant,
     /// When the controller that is active was first asked something.
@@ -116,7 +116,7 @@ impl World {
         let mut world = World {
             config: Config { leader_rebalance: rebalance, ..Config::default() },
             hard: Cluster::default(),
-            soft: Soft::default(),
+            soft: Volatile::default(),
             log: Vec::new(),
             now: Instant::from_nanos(1),
             active_since: None,
@@ -634,7 +634,7 @@ impl World {
             88 => self.nodes[at].stopping = true,
             89 => {
                 kit::note("controller failover".into());
-                (self.soft, self.active_since) = (Soft::default(), None);
+                (self.soft, self.active_since) = (Volatile::default(), None);
                 self.beat(at);
             }
             90..93 => self.operate(at, id),

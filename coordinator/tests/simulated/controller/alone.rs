@@ -10,7 +10,7 @@ use coordinator::cluster::{Cluster, DirectoryId, Endpoint, Incarnation, Partitio
 use coordinator::config::Config;
 use coordinator::controller::{
     BrokerHeartbeatReply, Change, ConfigChange, Controller, Edit, Heartbeat, Loss, MorePartitions,
-    NewTopic, Refusal, RefusalKind, Registered, Registration, Reply, Request, Soft, TopicRef,
+    NewTopic, Refusal, RefusalKind, Registered, Registration, Reply, Request, TopicRef, Volatile,
 };
 use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
 use engine::env::sim::Random;
@@ -23,7 +23,7 @@ use crate::kit;
 pub struct Alone {
     pub config: Config,
     pub cluster: Cluster,
-    pub soft: Soft,
+    pub soft: Volatile,
     pub now: Instant,
     pub log: Vec<Vec<u8>>,
     pub random: Random,
@@ -37,7 +37,7 @@ impl Alone {
         Alone {
             config,
             cluster: Cluster::default(),
-            soft: Soft::default(),
+            soft: Volatile::default(),
             now: Instant::ZERO,
             log: Vec::new(),
             random: kit::random(seed),

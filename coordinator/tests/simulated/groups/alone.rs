@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinator::group::request::*;
-use coordinator::group::{GroupConfig, Groups, Hard, Soft};
+use coordinator::group::{GroupConfig, Groups, Replicated, Volatile};
 use coordinator::machine::{Machine, Moment, Observed, Outcome, Stored, Token};
 use engine::ids::Offset;
 use engine::time::{Instant, Timestamp};
@@ -16,8 +16,8 @@ pub type Entry = (Option<Vec<u8>>, Option<Vec<u8>>);
 /// One machine whose log is a `Vec`, every record of which counts as committed at once.
 pub struct Alone {
     pub config: GroupConfig,
-    pub hard: Hard,
-    pub soft: Soft,
+    pub hard: Replicated,
+    pub soft: Volatile,
     pub now: Instant,
     pub log: Vec<Entry>,
     pub replies: BTreeMap<Token, Reply>,
@@ -33,7 +33,10 @@ impl Alone {
         alone
     }
 
-    pub fn act(&mut self, act: impl FnOnce(Observed<'_, Groups>, &mut Soft, &mut Outcome<Groups>)) {
+    pub fn act(
+        &mut self,
+        act: impl FnOnce(Observed<'_, Groups>, &mut Volatile, &mut Outcome<Groups>),
+    ) {
         let mut out = Outcome::default();
         let at = self.at();
         let seen = Observed { hard: &self.hard, config: &self.config, at };

@@ -11,7 +11,7 @@ use coordinator::group::consumer::convert::{self, ClassicConsumer, ClassicGroup,
 use coordinator::group::consumer::embedded::{self, Named};
 use coordinator::group::consumer::heartbeat::Heartbeat;
 use coordinator::group::consumer::records::Change;
-use coordinator::group::consumer::{ConsumerGroup, Effects, Fault, LEAVE_EPOCH, Soft, State};
+use coordinator::group::consumer::{ConsumerGroup, Effects, Fault, LEAVE_EPOCH, State, Volatile};
 use engine::ids::{PartitionIndex, TopicId};
 
 use super::steps::{Fixture, joining, living};
@@ -68,7 +68,7 @@ impl Fixture {
         let mut slot = None;
         records.iter().for_each(|record| ConsumerGroup::apply(&mut slot, &record.change));
         assert_eq!(slot.as_ref(), Some(&group), "the records make the group");
-        self.soft = Soft::default();
+        self.soft = Volatile::default();
         self.soft.take_up(&group, &self.config.times.usual, self.now);
         self.group = Some(group);
         Ok(())

@@ -8,7 +8,7 @@ use coordinator::group::consumer::patterns::{Amount, GROUP_MAX};
 use coordinator::group::consumer::records::{Change, Record};
 use coordinator::group::consumer::{
     AWAY_EPOCH, ConsumerConfig, ConsumerContext, ConsumerGroup, Effects, Fault, JOIN_EPOCH,
-    LEAVE_EPOCH, Soft, State, expiry,
+    LEAVE_EPOCH, State, Volatile, expiry,
 };
 use coordinator::machine::Moment;
 use engine::ids::{PartitionIndex, TopicId};
@@ -23,7 +23,7 @@ pub struct Fixture {
     pub patterns_max: Amount,
     pub config: ConsumerConfig,
     pub group: Option<ConsumerGroup>,
-    pub soft: Soft,
+    pub soft: Volatile,
     pub now: Instant,
     pub random: u64,
     pub last: Vec<Record>,
@@ -229,7 +229,7 @@ fn a_machine_that_takes_over_gives_everybody_a_whole_time() {
     fixture.beat(joining("b")).expect("it joins");
     fixture.beat(living("a", 1)).expect("it lives");
     fixture.wait(Duration::from_secs(4));
-    fixture.soft = Soft::default();
+    fixture.soft = Volatile::default();
     let group = fixture.group.clone().expect("it is there");
     fixture.soft.take_up(&group, &fixture.config.times.usual, fixture.now);
     assert_eq!(fixture.soft.deadline(), Some(fixture.now.after(Duration::from_secs(5))));

@@ -14,7 +14,7 @@ use coordinator::group::consumer::topics::{Matches, Topics, View};
 use coordinator::group::consumer::{ConsumerGroup, JOIN_EPOCH};
 use coordinator::group::records::Record;
 use coordinator::group::request::*;
-use coordinator::group::{Group, GroupConfig, Groups, Hard, Soft};
+use coordinator::group::{Group, GroupConfig, Groups, Replicated, Volatile};
 use coordinator::machine::{Machine, Observed, Outcome, Stored, Token};
 use engine::env::sim::Random;
 use engine::ids::{Offset, TopicId};
@@ -94,9 +94,9 @@ struct Node {
     batches: Vec<usize>,
     committed: usize,
     /// The state of the log below `committed`.
-    durable: Hard,
-    hard: Hard,
-    soft: Soft,
+    durable: Replicated,
+    hard: Replicated,
+    soft: Volatile,
     held: Vec<(usize, Token, Reply)>,
     asked: BTreeMap<Token, Option<Asked>>,
 }
@@ -304,7 +304,7 @@ impl World {
     fn act(
         &mut self,
         at: usize,
-        act: impl FnOnce(Observed<'_, Groups>, &mut Soft, &mut Outcome<Groups>),
+        act: impl FnOnce(Observed<'_, Groups>, &mut Volatile, &mut Outcome<Groups>),
     ) {
         let moment = kit::moment(&self.random, self.now);
         let leads = at == self.leader();
@@ -388,7 +388,7 @@ impl World {
             committed: log.len(),
             log: Vec::new(),
             batches: Vec::new(),
-            durable: Hard::default(),
+            durable: Replicated::default(),
             hard,
             soft,
             held: Vec::new(),
@@ -560,7 +560,7 @@ fn compacted(log: Vec<Entry>, part: usize, tombstones: bool) -> Vec<Entry> {
     log.into_iter().enumerate().filter(stays).map(|(_, entry)| entry).collect()
 }
 
-fn consumer_group(hard: &Hard) -> Option<&ConsumerGroup> {
+fn consumer_group(hard: &Replicated) -> Option<&ConsumerGroup> {
     match hard.groups.get("g")? {
         Group::Consumer(group) => Some(group),
         Group::Classic(_) => None,

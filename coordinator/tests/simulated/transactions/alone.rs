@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinator::machine::{Machine, Moment, Observed, Outcome, Stored, Token};
 use coordinator::transaction::request::*;
-use coordinator::transaction::{Hard, Soft, TransactionConfig, Transactions};
+use coordinator::transaction::{Replicated, TransactionConfig, Transactions, Volatile};
 use engine::ids::{Offset, ProducerEpoch, ProducerId};
 use engine::time::{Instant, Timestamp};
 
@@ -15,8 +15,8 @@ type Entry = (Option<Vec<u8>>, Option<Vec<u8>>);
 /// One machine whose log is a `Vec`, every record of which counts as committed at once.
 pub struct Alone {
     pub config: TransactionConfig,
-    pub hard: Hard,
-    pub soft: Soft,
+    pub hard: Replicated,
+    pub soft: Volatile,
     pub now: Instant,
     pub log: Vec<Entry>,
     /// Effects that were emitted and not taken yet.
@@ -34,8 +34,8 @@ impl Alone {
     pub fn new(config: TransactionConfig) -> Alone {
         let mut alone = Alone {
             config,
-            hard: Hard::default(),
-            soft: Soft::default(),
+            hard: Replicated::default(),
+            soft: Volatile::default(),
             now: Instant::ZERO,
             log: Vec::new(),
             effects: Vec::new(),
@@ -49,7 +49,7 @@ impl Alone {
 
     fn act(
         &mut self,
-        act: impl FnOnce(Observed<'_, Transactions>, &mut Soft, &mut Outcome<Transactions>),
+        act: impl FnOnce(Observed<'_, Transactions>, &mut Volatile, &mut Outcome<Transactions>),
     ) {
         let mut out = Outcome::default();
         let wall = Timestamp(1_000_000 + (self.now.nanos() / 1_000_000) as i64);

@@ -30,8 +30,8 @@ pub struct Host<M: Machine> {
     pub epoch: i32,
     pub log: Vec<Entry>,
     pub committed: usize,
-    pub hard: M::Hard,
-    pub soft: M::Soft,
+    pub hard: M::Replicated,
+    pub soft: M::Volatile,
     pub ledger: Ledger,
     held: Vec<(usize, Out<M>)>,
     /// A record that cannot be read again.
@@ -47,8 +47,8 @@ impl<M: Machine> Host<M> {
             epoch,
             committed: log.len(),
             log: Vec::new(),
-            hard: M::Hard::default(),
-            soft: M::Soft::default(),
+            hard: M::Replicated::default(),
+            soft: M::Volatile::default(),
             ledger: Ledger::default(),
             held: Vec::new(),
             unreadable: None,
@@ -87,7 +87,7 @@ impl<M: Machine> Host<M> {
         config: &M::Config,
         at: Moment,
         producer: Option<Producer>,
-        act: impl FnOnce(Observed<'_, M>, &mut M::Soft, &mut Outcome<M>),
+        act: impl FnOnce(Observed<'_, M>, &mut M::Volatile, &mut Outcome<M>),
     ) -> Vec<Out<M>> {
         let mut out = Outcome::default();
         act(Observed { hard: &self.hard, config, at }, &mut self.soft, &mut out);

@@ -14,7 +14,7 @@ use coordinator::transaction::request::{
     AddPartitions, Fault, Partitions, Producer, Reply, Request, WriteMarkers,
 };
 use coordinator::transaction::state::{State, Transaction};
-use coordinator::transaction::{Soft, TransactionConfig, Transactions};
+use coordinator::transaction::{TransactionConfig, Transactions, Volatile};
 use engine::env::sim::Random;
 use engine::ids::{ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
@@ -483,7 +483,7 @@ impl World {
     fn act(
         &mut self,
         node: usize,
-        act: impl FnOnce(Observed<'_, Transactions>, &mut Soft, &mut Outcome<Transactions>),
+        act: impl FnOnce(Observed<'_, Transactions>, &mut Volatile, &mut Outcome<Transactions>),
     ) {
         let at = kit::moment(&self.random, self.now);
         let host = &mut self.coordinators[node];

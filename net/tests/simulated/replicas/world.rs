@@ -13,7 +13,7 @@ use coordinator::cluster::features::FEATURES;
 use coordinator::cluster::{Cluster, ClusterId, DirectoryId, Endpoint, Incarnation};
 use coordinator::config::Config;
 use coordinator::controller::{
-    Assignment, Controller, Heartbeat, Loss, NewTopic, Registration, Reply, Request, Soft,
+    Assignment, Controller, Heartbeat, Loss, NewTopic, Registration, Reply, Request, Volatile,
 };
 use coordinator::image::Image;
 use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
@@ -50,7 +50,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The controller and its state.
 pub struct Decider {
     hard: RefCell<Cluster>,
-    soft: RefCell<Soft>,
+    soft: RefCell<Volatile>,
     image: RefCell<Arc<Image>>,
     /// Raised to the offset of the newest image.
     offset: Watch,
