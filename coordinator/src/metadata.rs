@@ -20,7 +20,7 @@ use crate::config::Config;
 use crate::controller::{DirState, Reply, Report, Request};
 use crate::image::Image;
 use crate::quorum::outbox::Outbox;
-use crate::quorum::since::Since;
+use crate::quorum::since::MetadataFetch;
 use crate::quorum::types::Voter;
 use crate::quorum::{ChangeError, OpenError, Options, ProposeError, Quorum, Status};
 use crate::runtime::{Answer, RequestError};
@@ -162,7 +162,7 @@ impl<E: Env> Metadata<E> {
         &self,
         offset: Offset,
         max_bytes: usize,
-    ) -> Result<Since, ProposeError> {
+    ) -> Result<MetadataFetch, ProposeError> {
         self.0.quorum.committed_since(offset, max_bytes).await
     }
 

@@ -11,7 +11,7 @@ use crate::controller::Controller;
 use crate::image::Image;
 use crate::machine::{Machine, Stored};
 use crate::quorum::rebuild::rebuilds_at;
-use crate::quorum::since::{News, Since};
+use crate::quorum::since::{MetadataFetch, MetadataUpdate};
 use crate::records::{DecodeError, snapshot};
 
 /// The cluster as of an offset of the metadata log.
@@ -59,10 +59,10 @@ impl Observer {
 
     /// Applies the metadata committed since [`Observer::offset`]. Returns the new image, or `None`
     /// if there was nothing new.
-    pub fn on_since(&mut self, since: &Since) -> Result<Option<Arc<Image>>, ObserveError> {
+    pub fn on_since(&mut self, since: &MetadataFetch) -> Result<Option<Arc<Image>>, ObserveError> {
         match &since.news {
-            News::Entries(entries) => self.on_entries(entries, since.end)?,
-            News::Snapshot(body) => self.on_snapshot(body, since.end)?,
+            MetadataUpdate::Entries(entries) => self.on_entries(entries, since.end)?,
+            MetadataUpdate::Snapshot(body) => self.on_snapshot(body, since.end)?,
         }
         .then(|| Image::new(self.cluster.clone(), self.offset, since.leader))
         .map_or(Ok(None), |image| Ok(Some(Arc::new(image))))

@@ -16,7 +16,7 @@ use engine::time::Timestamp;
 
 use super::facts::PeerV2;
 use super::runtime::World;
-use super::since::{News, Since};
+use super::since::{MetadataFetch, MetadataUpdate};
 use super::snapshots::end_of;
 use super::types::{
     FOUNDER, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Vote, Voter, count_of,
@@ -41,7 +41,7 @@ pub(crate) struct StoredLog<E: Env> {
     members: Membership,
     last: Option<LogId>,
     /// The snapshot and all entries behind it. Any of those may have been committed.
-    pub contents: Vec<Since>,
+    pub contents: Vec<MetadataFetch>,
     /// The time of the newest entry that has records.
     pub changed_at: Option<Timestamp>,
 }
@@ -54,7 +54,11 @@ impl<E: Env> StoredLog<E> {
         let (mut last, mut changed_at, mut entries) = (None, None, Vec::new());
         if let Some(snapshot) = found.state.found.take() {
             let end = Offset::new(end_of(&snapshot.meta));
-            contents.push(Since { leader: None, end, news: News::Snapshot(snapshot.body) });
+            contents.push(MetadataFetch {
+                leader: None,
+                end,
+                news: MetadataUpdate::Snapshot(snapshot.body),
+            });
             members = snapshot.meta.last_membership.membership().clone();
             last = snapshot.meta.last_log_id;
         }
@@ -75,7 +79,7 @@ impl<E: Env> StoredLog<E> {
             entries.push(records);
         }
         let end = found.opened.snapshot.plus(entries.len() as u64);
-        contents.push(Since { leader: None, end, news: News::Entries(entries) });
+        contents.push(MetadataFetch { leader: None, end, news: MetadataUpdate::Entries(entries) });
         let named = options.voters.iter().find(|it| it.0 == options.me).map(|it| it.1.clone());
         let logged = || Some(members.get_node(&options.me)?.endpoint.clone());
         let (env, me, endpoint) = (env.clone(), options.me, named.or_else(logged));

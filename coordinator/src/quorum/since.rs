@@ -18,18 +18,18 @@ const VERSION: u32 = 1;
 
 /// The metadata committed since an offset.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Since {
+pub struct MetadataFetch {
     /// The leader, as far as the responding controller knows.
     pub leader: Option<BrokerId>,
     /// The offset that the reader reaches by applying all of it.
     pub end: Offset,
     /// The entries or the snapshot.
-    pub news: News,
+    pub news: MetadataUpdate,
 }
 
 /// Entries or a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum News {
+pub enum MetadataUpdate {
     /// The records of each entry from the offset asked for up to `end`; perhaps none.
     Entries(Vec<Vec<Vec<u8>>>),
     /// A snapshot of everything below `end`, as input for [`Memory::restore`].
@@ -49,27 +49,27 @@ enum NewsV1 {
     Snapshot(Vec<u8>),
 }
 
-impl Since {
+impl MetadataFetch {
     /// As bytes.
     pub fn encode(&self) -> Vec<u8> {
         let news = match &self.news {
-            News::Entries(entries) => NewsV1::Entries(entries.clone()),
-            News::Snapshot(body) => NewsV1::Snapshot(body.to_vec()),
+            MetadataUpdate::Entries(entries) => NewsV1::Entries(entries.clone()),
+            MetadataUpdate::Snapshot(body) => NewsV1::Snapshot(body.to_vec()),
         };
         let leader = self.leader.map(|leader| leader.0);
         seal(MAGIC, VERSION, &SinceV1 { leader, end: self.end.value(), news })
     }
 
     /// From bytes.
-    pub fn decode(bytes: &[u8]) -> Result<Since, SealError> {
+    pub fn decode(bytes: &[u8]) -> Result<MetadataFetch, SealError> {
         let since: SinceV1 = unseal(MAGIC, VERSION, bytes)?;
         let news = match since.news {
-            NewsV1::Entries(entries) => News::Entries(entries),
-            NewsV1::Snapshot(body) => News::Snapshot(body.into()),
+            NewsV1::Entries(entries) => MetadataUpdate::Entries(entries),
+            NewsV1::Snapshot(body) => MetadataUpdate::Snapshot(body.into()),
         };
         let end = i64::try_from(since.end).ok().and_then(Offset::from_wire);
         let end = end.ok_or_else(|| SealError::Corrupt("its end is no offset".into()))?;
-        Ok(Since { leader: since.leader.map(BrokerId), end, news })
+        Ok(MetadataFetch { leader: since.leader.map(BrokerId), end, news })
     }
 }
 
@@ -80,7 +80,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         &self,
         offset: Offset,
         max_bytes: usize,
-    ) -> Result<Since, ProposeError> {
+    ) -> Result<MetadataFetch, ProposeError> {
         let inner = &self.0;
         let leader = self.leader();
         if offset.value() < inner.log.first().max(inner.state.restored.get()) {
@@ -89,7 +89,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             let gone = || ProposeError::Ended("neither entries nor a snapshot are left".into());
             let newest = newest.ok_or_else(gone)?;
             let end = Offset::new(end_of(&newest.meta));
-            return Ok(Since { leader, end, news: News::Snapshot(newest.body) });
+            return Ok(MetadataFetch { leader, end, news: MetadataUpdate::Snapshot(newest.body) });
         }
         let applied = inner.state.applied.value().max(offset.value());
         let (mut entries, mut bytes) = (Vec::new(), 0);
@@ -106,6 +106,6 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             entries.push(records);
         }
         let end = Offset::new(offset.value() + entries.len() as u64);
-        Ok(Since { leader, end, news: News::Entries(entries) })
+        Ok(MetadataFetch { leader, end, news: MetadataUpdate::Entries(entries) })
     }
 }

@@ -11,7 +11,7 @@ use coordinator::controller::{Heartbeat, Reply, Request};
 use coordinator::metadata::Metadata;
 use coordinator::observer::{ObserveError, Observer};
 use coordinator::quorum::Options;
-use coordinator::quorum::since::{News, Since};
+use coordinator::quorum::since::{MetadataFetch, MetadataUpdate};
 use coordinator::runtime::RequestError;
 use engine::env::sim::{End, Node, Sim, SimEnv};
 use engine::env::{Env, Queue};
@@ -131,8 +131,8 @@ impl Three {
             let (metadata, from) = (self.metadata(at), observer.offset());
             let since = async move { metadata.committed_since(from, 500).await.unwrap() };
             let since = self.nodes[at].run(since).unwrap();
-            let since = Since::decode(&since.encode()).unwrap();
-            snapshot |= matches!(since.news, News::Snapshot(_));
+            let since = MetadataFetch::decode(&since.encode()).unwrap();
+            snapshot |= matches!(since.news, MetadataUpdate::Snapshot(_));
             if let Some(image) = observer.on_since(&since).unwrap() {
                 assert_eq!(image.offset(), observer.offset());
             }
@@ -246,21 +246,22 @@ fn held_and_queued_requests_fail_when_the_controller_stops_or_loses_its_majority
 #[test]
 fn an_answer_to_another_question_is_not_taken_in() {
     let mut observer = Observer::default();
-    let since = |end: u64, count: usize| Since {
+    let since = |end: u64, count: usize| MetadataFetch {
         leader: None,
         end: Offset::new(end),
-        news: News::Entries(vec![Vec::new(); count]),
+        news: MetadataUpdate::Entries(vec![Vec::new(); count]),
     };
     assert!(observer.on_since(&since(3, 3)).unwrap().is_some());
     assert!(observer.on_since(&since(3, 0)).unwrap().is_none(), "nothing new");
     let other = observer.on_since(&since(3, 3));
     assert!(matches!(other, Err(ObserveError::Other { .. })), "{other:?}");
-    let broken = Since { news: News::Entries(vec![vec![vec![255, 0, 1]]]), ..since(4, 1) };
+    let broken =
+        MetadataFetch { news: MetadataUpdate::Entries(vec![vec![vec![255, 0, 1]]]), ..since(4, 1) };
     assert!(matches!(observer.on_since(&broken), Err(ObserveError::Record { .. })));
     assert_eq!(observer.offset(), Offset::new(3));
     let bytes = since(9, 2).encode();
     for cut in 0..bytes.len() {
-        assert!(Since::decode(&bytes[..cut]).is_err());
+        assert!(MetadataFetch::decode(&bytes[..cut]).is_err());
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coordinator::controller::{Reply, Request};
 use coordinator::quorum::Mutant;
-use coordinator::quorum::since::{News, Since};
+use coordinator::quorum::since::{MetadataFetch, MetadataUpdate};
 use coordinator::runtime::Answer;
 use engine::ids::{BrokerId, Offset};
 use engine::mutants::is_active;
@@ -317,7 +317,7 @@ impl<E: NetEnv> Controllers<E> {
         nth: usize,
         link: &mut Option<Link<E>>,
         from: Offset,
-    ) -> Result<Since, LinkError> {
+    ) -> Result<MetadataFetch, LinkError> {
         let mut open = match link.take() {
             Some(open) => open,
             None => {
@@ -340,10 +340,11 @@ impl<E: NetEnv> Controllers<E> {
             let why = format!("{:?}", response.error_code);
             return Err(LinkError::Io(std::io::Error::other(why)));
         }
-        let since = Since::decode(&response.since);
+        let since = MetadataFetch::decode(&response.since);
         let since = since.map_err(|error| LinkError::Io(std::io::Error::other(error)))?;
         // A change of the voters is an entry without records.
-        if matches!(&since.news, News::Entries(entries) if entries.iter().any(Vec::is_empty)) {
+        if matches!(&since.news, MetadataUpdate::Entries(entries) if entries.iter().any(Vec::is_empty))
+        {
             self.learn(&mut open).await?;
         }
         *link = Some(open);

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::quorum::outbox::Outbound;
-use coordinator::quorum::since::News;
+use coordinator::quorum::since::MetadataUpdate;
 use coordinator::quorum::types::Decided;
 use coordinator::quorum::{LazySnapshot, Memory, OpenError, Options, ProposeError, Quorum};
 use engine::env::sim::random::Random;
@@ -443,12 +443,12 @@ async fn observe(env: SimEnv, quorum: Voter, truth: Rc<RefCell<Truth>>) {
     let mut at = Offset::ZERO;
     while let Ok(since) = quorum.committed_since(at, 100).await {
         match since.news {
-            News::Entries(entries) => {
+            MetadataUpdate::Entries(entries) => {
                 for (index, records) in (at.value()..).zip(&entries) {
                     truth.borrow_mut().check(index, records);
                 }
             }
-            News::Snapshot(body) => _ = truth.borrow_mut().unpack(&body, since.end),
+            MetadataUpdate::Snapshot(body) => _ = truth.borrow_mut().unpack(&body, since.end),
         }
         if since.end == at {
             env.sleep_until(env.now().after(Duration::from_micros(300))).await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use coordinator::group::partition_of;
 use coordinator::image::Image;
 use coordinator::observer::Observer;
-use coordinator::quorum::since::{News, Since};
+use coordinator::quorum::since::{MetadataFetch, MetadataUpdate};
 use coordinator::records::snapshot;
 use engine::env::Env;
 use engine::env::sim::SimEnv;
@@ -178,16 +178,16 @@ pub async fn watch(
             continue;
         };
         let mut images = Vec::new();
-        let mut take = |since: &Since| {
+        let mut take = |since: &MetadataFetch| {
             observer.on_since(since).map(|image: Option<Arc<Image>>| images.extend(image))
         };
         let taken = match &since.news {
-            News::Snapshot(_) => take(&since),
-            News::Entries(entries) => {
+            MetadataUpdate::Snapshot(_) => take(&since),
+            MetadataUpdate::Entries(entries) => {
                 let first = since.end.value() - entries.len() as u64;
                 (first + 1..).zip(entries).try_for_each(|(end, entry)| {
-                    let news = News::Entries(vec![entry.clone()]);
-                    take(&Since { leader: since.leader, end: Offset::new(end), news })
+                    let news = MetadataUpdate::Entries(vec![entry.clone()]);
+                    take(&MetadataFetch { leader: since.leader, end: Offset::new(end), news })
                 })
             }
         };
