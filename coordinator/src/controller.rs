@@ -63,7 +63,7 @@ pub use defaults::{Defaults, USUAL_REPLICAS};
 pub use links::{CLIENT_BYTES_MAX, LinkChange, SourceTopic, Transition};
 pub use liveness::Volatile;
 pub use mutant::{HealingMutant, Mutant};
-pub use past::{Past, RUNS_MAX};
+pub use past::{Incarnations, RUNS_MAX};
 pub use refusal::{Refusal, RefusalKind};
 #[doc(hidden)]
 pub use relocation::EPOCH_LEAP_MIN;

@@ -147,7 +147,7 @@ pub const NO_WAY_BACK: &[i16] = &[GROUP_SETTINGS, ACCESS, NEWER_SETTINGS, OWNERS
 pub const GROUP_SETTINGS: i16 = 26;
 
 /// The `metadata.version` from which on every broker notes its runs in its directory
-/// ([`crate::controller::Past`]).
+/// ([`crate::controller::Incarnations`]).
 pub const RUNS_NOTED: i16 = 26;
 
 /// The `metadata.version` from which on there are ACLs, SCRAM credentials, delegation tokens and

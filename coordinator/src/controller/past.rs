@@ -11,7 +11,7 @@ pub const RUNS_MAX: usize = 16;
 
 /// The runs that may be the last one that the controller registered.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Past {
+pub struct Incarnations {
     /// Oldest first. The newest is the present one, or the last; the oldest has heard that it is
     /// registered.
     pub runs: Vec<Incarnation>,
@@ -19,10 +19,10 @@ pub struct Past {
     pub lost: Loss,
 }
 
-impl Past {
+impl Incarnations {
     /// The history of a new directory.
-    pub fn new() -> Past {
-        Past { runs: Vec::new(), lost: Loss::Everything }
+    pub fn new() -> Incarnations {
+        Incarnations { runs: Vec::new(), lost: Loss::Everything }
     }
 
     /// Another run begins; the end of the last one may have cost `lost`.
@@ -52,9 +52,9 @@ impl Past {
     }
 }
 
-impl Default for Past {
-    fn default() -> Past {
-        Past::new()
+impl Default for Incarnations {
+    fn default() -> Incarnations {
+        Incarnations::new()
     }
 }
 
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_loss_is_remembered_until_the_controller_knows() {
-        let mut past = Past::new();
+        let mut past = Incarnations::new();
         past.begin(Loss::Nothing, Incarnation(1));
         assert_eq!(past.lost, Loss::Everything);
         past.registered();
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn as_many_runs_as_are_remembered() {
-        let mut past = Past::new();
+        let mut past = Incarnations::new();
         for run in 0..RUNS_MAX as u128 {
             past.begin(Loss::Nothing, Incarnation(run));
         }

@@ -253,7 +253,7 @@ pub struct Registration {
     /// The data that its last shutdown may have lost.
     pub lost: Loss,
     /// Runs of its process, one of which is the last that was registered with this directory
-    /// ([`super::Past::previous`]). `None`: the directory does not say, an older release used it.
+    /// ([`super::Incarnations::previous`]). `None`: the directory does not say, an older release used it.
     pub previous: Option<Vec<Incarnation>>,
     /// Whether those runs are surely over, because this one holds the lock of the very directory
     /// that they used, not of a copy.

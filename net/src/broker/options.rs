@@ -116,7 +116,7 @@ pub struct QuorumOptions {
     pub lost: Loss,
     /// This run of its process.
     pub run: Incarnation,
-    /// The runs before it, as the directory says ([`coordinator::controller::Past::previous`]).
+    /// The runs before it, as the directory says ([`coordinator::controller::Incarnations::previous`]).
     pub previous: Option<Vec<Incarnation>>,
     /// Whether those runs used this very directory and are over.
     pub succeeds: bool,

@@ -9,8 +9,8 @@ use coordinator::cluster::{
 };
 use coordinator::config::Config;
 use coordinator::controller::{
-    Assignment, Controller, Heartbeat, IsrChange, Loss, NewTopic, Past, Reassignment, RefusalKind,
-    Registration, Reply, Request, Volatile,
+    Assignment, Controller, Heartbeat, Incarnations, IsrChange, Loss, NewTopic, Reassignment,
+    RefusalKind, Registration, Reply, Request, Volatile,
 };
 use coordinator::machine::{Machine, Moment, Observed, Outcome, Token};
 use coordinator::records::snapshot;
@@ -57,7 +57,7 @@ struct Node {
     /// The broker's losses since the controller last accepted its registration.
     lost: Loss,
     /// The directory's history, and the possible loss from the last shutdown.
-    past: Past,
+    past: Incarnations,
     ended: Loss,
     /// Whether it is of the release that the cluster is upgraded to.
     is_new: bool,
@@ -108,7 +108,7 @@ impl World {
             has: BTreeMap::new(),
             leaderships: BTreeMap::new(),
             copy: None,
-            past: Past::new(),
+            past: Incarnations::new(),
             ended: Loss::Nothing,
             is_new: seed.is_multiple_of(2),
         };
@@ -339,7 +339,7 @@ impl World {
             Loss::Everything => {
                 node.has.clear();
                 node.directory.0 += 1_000;
-                node.past = Past::new();
+                node.past = Incarnations::new();
             }
         }
         node.ended = match lost {

@@ -7,7 +7,7 @@
 //! was [mounted again](super::mounts) counts as a power cut.
 //!
 //! A copy lacks everything that the broker acknowledged after the copy was taken. Two checks detect
-//! a copy. The controller compares the run that registered last with those in the file ([`Past`]).
+//! a copy. The controller compares the run that registered last with those in the file ([`Incarnations`]).
 //! And the file records its own creation time, which no copy of a file shares.
 
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
 use coordinator::cluster::{DirectoryId, Incarnation};
-use coordinator::controller::{Loss, Past};
+use coordinator::controller::{Incarnations, Loss};
 
 use super::sealed::{self, created};
 use super::{DataLock, Failed, Reserve, mounts};
@@ -56,7 +56,7 @@ struct Noted {
     /// A boot id, or how the last run ended.
     end: String,
     /// `None`: an older release wrote the file.
-    past: Option<Past>,
+    past: Option<Incarnations>,
     /// When the file was created, in nanoseconds; `None` where the file system does not say.
     created: Option<u128>,
     /// The [`mounts::digest`] of the log directories; `None`: an older release wrote the file.
@@ -84,7 +84,7 @@ impl Session {
         let mounts = mounts::digest(more_dirs.iter().map(PathBuf::as_path).chain([dir]));
         let (noted, lost, is_copy) = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let (directory, past) = (DirectoryId::random(random()), Some(Past::new()));
+                let (directory, past) = (DirectoryId::random(random()), Some(Incarnations::new()));
                 let (created, mounts, place, has_moved) = Default::default();
                 let end = CLEAN.into();
                 let noted = Noted { directory, end, past, created, mounts, place, has_moved };
@@ -106,7 +106,8 @@ impl Session {
         };
         let is_clean = noted.end == CLEAN;
         let is_noted = noted.past.is_some();
-        let mut past = noted.past.unwrap_or(Past { lost: Loss::Nothing, ..Past::new() });
+        let mut past =
+            noted.past.unwrap_or(Incarnations { lost: Loss::Nothing, ..Incarnations::new() });
         if is_copy && !is_clean {
             // The copy was taken while the broker ran, or after a kill: any data may be missing.
             tracing::warn!(dir = %dir.display(), "this directory is a copy that was not made after a \
@@ -171,7 +172,7 @@ impl Session {
 
     /// Notes that the controller has taken this run's registration, and so knows what was lost.
     pub fn registered(&mut self, lock: &DataLock) -> io::Result<()> {
-        self.noted.past.iter_mut().for_each(Past::registered);
+        self.noted.past.iter_mut().for_each(Incarnations::registered);
         self.noted.has_moved = false;
         self.write(lock)
     }
@@ -274,7 +275,7 @@ fn parse(bytes: &[u8]) -> Result<Noted, &'static str> {
             let runs = runs.split(',').filter(|run| !run.is_empty());
             let runs: Result<_, _> = runs.map(|run| id(run).map(Incarnation)).collect();
             let lost = LOSSES.iter().find(|(name, _)| value("lost") == Some(name));
-            Some(Past {
+            Some(Incarnations {
                 runs: runs.map_err(|_| "invalid run id")?,
                 lost: lost.ok_or("it does not say what was lost")?.1,
             })

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use config::{Inputs, Resolved, resolve};
 use coordinator::cluster::{ClusterId, DirectoryId, Incarnation};
-use coordinator::controller::{Loss, Past};
+use coordinator::controller::{Incarnations, Loss};
 use coordinator::group::consumer::Times;
 use engine::env::sim::{DiskCopy, End, Node, Random, SimEnv, Speed};
 use engine::env::{Env, Queue};
@@ -133,12 +133,12 @@ pub struct Machine {
     /// How many data directories it has had.
     directories: Cell<u64>,
     /// The directory's record of earlier lives.
-    past: Rc<RefCell<Past>>,
+    past: Rc<RefCell<Incarnations>>,
     /// The data that the last end may have lost.
     lost: Cell<Loss>,
     run: Cell<Incarnation>,
     /// A copy of the disk, and of the directory's record at that time.
-    copy: RefCell<Option<(DiskCopy, u64, Past)>>,
+    copy: RefCell<Option<(DiskCopy, u64, Incarnations)>>,
     /// Parts of the present life that have ended by themselves: why, if not in good order.
     ended: Rc<RefCell<Vec<Option<String>>>>,
     stop: RefCell<Watch>,
@@ -464,7 +464,7 @@ impl Machine {
     pub fn empty(&self) {
         self.directories.set(self.directories.get() + 1);
         self.lost.set(Loss::Nothing);
-        self.past.replace(Past::new());
+        self.past.replace(Incarnations::new());
     }
 
     /// Its next life finds that the directory is a copy, made after the last one had crashed.
@@ -511,7 +511,7 @@ pub fn start_shards(
     node: &Node,
     options: &Arc<Options>,
     bindings: Vec<Vec<(String, <SimEnv as NetEnv>::Binding)>>,
-    past: &Rc<RefCell<Past>>,
+    past: &Rc<RefCell<Incarnations>>,
     stop: &Watch,
     on_end: Rc<dyn Fn(Option<String>)>,
 ) {
@@ -539,7 +539,7 @@ async fn stopped(stop: Watch) {
 }
 
 /// Remembers what a real process notes in its directory.
-struct Noting(Rc<RefCell<Past>>);
+struct Noting(Rc<RefCell<Incarnations>>);
 
 impl Process for Noting {
     fn ready(&self) {}

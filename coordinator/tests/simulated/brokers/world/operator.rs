@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use coordinator::cluster::DirectoryId;
 use coordinator::cluster::features::METADATA_VERSION;
 use coordinator::controller::{
-    Change, ConfigChange, Edit, ElectionKind, FeatureUpdate, Loss, Past, Reassignment, Reply,
-    Request, UpgradeKind,
+    Change, ConfigChange, Edit, ElectionKind, FeatureUpdate, Incarnations, Loss, Reassignment,
+    Reply, Request, UpgradeKind,
 };
 use engine::ids::{BrokerId, LeaderEpoch, TopicPartition};
 
@@ -18,7 +18,7 @@ use crate::kit::{self, Draw};
 #[derive(Clone)]
 pub(super) struct Copied {
     directory: DirectoryId,
-    past: Past,
+    past: Incarnations,
     /// The loss from the last shutdown before the copy, which the next start detects.
     ended: Loss,
     has: BTreeMap<TopicPartition, u64>,
