@@ -3,7 +3,7 @@
 //! A key (a group id, a transactional id) hashes to a partition of the topic. The partition's
 //! leader runs the machine on the owning shard, for the length of its leader epoch. [`Host`] starts
 //! and drops the machines of one kind on one shard; [`ask`] finds the machine of a key. This module
-//! is generic: [`groups`] and [`transactions`] supply the specifics through [`Hosted`].
+//! is generic: [`groups`] and [`transactions`] supply the specifics through [`Coordinator`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ const CREATION_WAIT_MS: i32 = 5_000;
 const TOMBSTONES_KEPT_MS: i64 = 600_000;
 
 /// A kind of machine that lives on the partitions of an internal topic.
-pub trait Hosted<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
+pub trait Coordinator<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     /// Name of the topic.
     const TOPIC: &'static str;
     /// Settings that it has beyond those of every internal topic.
@@ -131,7 +131,7 @@ pub fn locate_in(topic: &Topic, key: &str) -> Location {
 }
 
 /// Where the machine of `key` is, as far as this broker knows; `None` while there is no topic.
-pub fn locate<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>, key: &str) -> Option<Location> {
+pub fn locate<E: NetEnv, M: Coordinator<E>>(shard: &Shard<E>, key: &str) -> Option<Location> {
     let location = locate_in(shard.image().topic(M::TOPIC)?, key);
     Some(Location {
         leader: location.leader.filter(|_| !shard.has_resigned(location.partition)),
@@ -158,7 +158,7 @@ impl<E: NetEnv, M: Machine> Default for Host<E, M> {
     }
 }
 
-impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
+impl<E: NetEnv, M: Coordinator<E>> Host<E, M> {
     /// Called when a partition has its role. For a partition of the internal topic, loads the
     /// machine when this broker's leader epoch begins, and drops it when the epoch ends.
     pub fn look(&self, shard: &Shard<E>, id: TopicPartition, partition: &Partition<E>) {
@@ -186,7 +186,8 @@ impl<E: NetEnv, M: Hosted<E>> Host<E, M> {
             return;
         }
         let journal = Journal::new(partition.clone()).with_loads(shard.options().loads.clone());
-        let runtime = <M as Hosted<E>>::begin(shard, id, journal.clone().resumed(state.is_some()));
+        let runtime =
+            <M as Coordinator<E>>::begin(shard, id, journal.clone().resumed(state.is_some()));
         self.machines.borrow_mut().insert(id, Running { journal, runtime: runtime.clone() });
         state.into_iter().for_each(|state| runtime.resume(state));
         let (its, partition) = (shard.clone(), partition.clone());
@@ -229,7 +230,7 @@ impl<E: NetEnv, M: Machine> Host<E, M> {
 
 /// The internal topic, created if it is missing. `None`: it cannot be created now, because too few
 /// brokers have registered or there is no controller.
-pub async fn topic<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> Option<Arc<Topic>> {
+pub async fn topic<E: NetEnv, M: Coordinator<E>>(shard: &Shard<E>) -> Option<Arc<Topic>> {
     if let Some(topic) = shard.image().topic(M::TOPIC) {
         return Some(topic.clone());
     }
@@ -300,7 +301,7 @@ fn replication_in_cluster<E: NetEnv>(
 }
 
 /// Asks the machine of `key`, on whichever shard of this broker it is.
-pub async fn ask<E: NetEnv, M: Hosted<E>>(
+pub async fn ask<E: NetEnv, M: Coordinator<E>>(
     shard: &Shard<E>,
     tenant: Tenant,
     key: &str,
@@ -314,7 +315,7 @@ pub async fn ask<E: NetEnv, M: Hosted<E>>(
 }
 
 /// Asks the machine of one partition, on whichever shard of this broker it is.
-pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
+pub async fn ask_partition<E: NetEnv, M: Coordinator<E>>(
     shard: &Shard<E>,
     tenant: Tenant,
     id: TopicPartition,
@@ -346,7 +347,7 @@ pub async fn ask_partition<E: NetEnv, M: Hosted<E>>(
 }
 
 /// The machine of one partition of this shard.
-pub(crate) async fn machine<E: NetEnv, M: Hosted<E>>(
+pub(crate) async fn machine<E: NetEnv, M: Coordinator<E>>(
     shard: &Shard<E>,
     id: TopicPartition,
 ) -> Result<Runtime<E, M>, ErrorCode> {
@@ -362,7 +363,7 @@ pub(crate) async fn machine<E: NetEnv, M: Hosted<E>>(
 }
 
 /// Asks the machine of one partition of this shard.
-pub(crate) async fn serve<E: NetEnv, M: Hosted<E>>(
+pub(crate) async fn serve<E: NetEnv, M: Coordinator<E>>(
     shard: &Shard<E>,
     tenant: Tenant,
     id: TopicPartition,

@@ -16,7 +16,7 @@ use replication::partition::Verification;
 use wire::ErrorCode;
 
 use super::transactions::Confirm;
-use super::{Host, Hosted, InternalTopic, Location, machine, patterns, records_bytes_max};
+use super::{Coordinator, Host, InternalTopic, Location, machine, patterns, records_bytes_max};
 use crate::broker::shard::Shard;
 use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
@@ -29,7 +29,7 @@ impl<E: NetEnv> Shard<E> {
     }
 }
 
-impl<E: NetEnv> Hosted<E> for Groups {
+impl<E: NetEnv> Coordinator<E> for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
 
     fn host(shard: &Shard<E>) -> &Host<E, Groups> {

@@ -23,7 +23,7 @@ use wire::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-use super::{Hosted, machine, serve};
+use super::{Coordinator, machine, serve};
 use crate::broker::admission::queues::Work;
 use crate::broker::concurrency::together;
 use crate::broker::partitions::append;

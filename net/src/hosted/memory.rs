@@ -14,7 +14,7 @@ use engine::env::Queue;
 use engine::time::Instant;
 use wire::ErrorCode;
 
-use super::Hosted;
+use super::Coordinator;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::limits::pool::Full;
@@ -36,7 +36,7 @@ const STEP_KEYS_MAX: usize = 256;
 /// # Errors
 /// POLICY_VIOLATION: the pool is full. Until a recent count confirms that, the error is
 /// COORDINATOR_LOAD_IN_PROGRESS, which clients retry.
-pub(super) fn admit<E: NetEnv, M: Hosted<E>>(
+pub(super) fn admit<E: NetEnv, M: Coordinator<E>>(
     shard: &Shard<E>,
     machine: &Runtime<E, M>,
     tenant: Tenant,
@@ -104,7 +104,7 @@ async fn count<E: NetEnv>(shard: Shard<E>) {
 }
 
 /// The bytes of a shard's machines of one kind.
-async fn bytes_of<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>) -> usize {
+async fn bytes_of<E: NetEnv, M: Coordinator<E>>(shard: &Shard<E>) -> usize {
     let mut bytes = 0;
     for (_, machine) in M::host(shard).all() {
         let mut from = Some(Bound::Unbounded::<String>);

@@ -21,7 +21,7 @@ use wire::add_partitions_to_txn::{
     AddPartitionsToTxnTransaction,
 };
 
-use super::{Host, Hosted, InternalTopic, ask_partition, locate, markers, records_bytes_max};
+use super::{Coordinator, Host, InternalTopic, ask_partition, locate, markers, records_bytes_max};
 use crate::broker::admission::queues::Work;
 use crate::broker::deadline::in_time;
 use crate::broker::errors;
@@ -41,7 +41,7 @@ const CONFIRM_MAX: Duration = Duration::from_secs(5);
 /// The version in which brokers ask each other.
 pub(super) const VERSION: i16 = 5;
 
-impl<E: NetEnv> Hosted<E> for Transactions {
+impl<E: NetEnv> Coordinator<E> for Transactions {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
     // A replica that lacks a decision must not lead, whatever the cluster allows its other topics.
     const OVERRIDES: &'static [(&'static str, &'static str)] =

@@ -5,7 +5,7 @@ use coordinator::runtime::Suspended;
 use coordinator::transaction::Transactions;
 use engine::ids::TopicPartition;
 
-use super::Hosted;
+use super::Coordinator;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
@@ -32,7 +32,7 @@ pub(crate) fn pack<E: NetEnv>(shard: &Shard<E>, id: TopicPartition) -> Option<Pa
     suspend(shard, id).map(Packed::Groups).or_else(|| suspend(shard, id).map(Packed::Transactions))
 }
 
-fn suspend<E: NetEnv, M: Hosted<E>>(
+fn suspend<E: NetEnv, M: Coordinator<E>>(
     shard: &Shard<E>,
     id: TopicPartition,
 ) -> Option<Box<Suspended<M>>> {
@@ -48,7 +48,7 @@ pub(crate) fn unpack<E: NetEnv>(shard: &Shard<E>, id: TopicPartition, packed: Pa
     }
 }
 
-fn resume<E: NetEnv, M: Hosted<E>>(shard: &Shard<E>, id: TopicPartition, state: Suspended<M>) {
+fn resume<E: NetEnv, M: Coordinator<E>>(shard: &Shard<E>, id: TopicPartition, state: Suspended<M>) {
     let (host, Some(partition)) = (M::host(shard), shard.opened(id)) else { return };
     assert!(host.machine(id).is_none(), "no machine begins while its partition is leaving");
     host.start(shard, id, &partition, Some(state));
