@@ -34,7 +34,7 @@ const READ_AGAIN: Duration = Duration::from_secs(1);
 
 /// A machine's log during one leader epoch of this broker. Cloning shares it; it lives on one
 /// shard.
-pub struct Journal<E: Env> {
+pub struct PartitionWriter<E: Env> {
     partition: Partition<E>,
     /// The leader epoch. Nothing is appended in another one, even if this broker leads again,
     /// because another leader may have written in between.
@@ -44,9 +44,9 @@ pub struct Journal<E: Env> {
     pub(crate) is_resumed: bool,
 }
 
-impl<E: Env> Clone for Journal<E> {
+impl<E: Env> Clone for PartitionWriter<E> {
     fn clone(&self) -> Self {
-        Journal { partition: self.partition.clone(), loads: self.loads.clone(), ..*self }
+        PartitionWriter { partition: self.partition.clone(), loads: self.loads.clone(), ..*self }
     }
 }
 
@@ -57,7 +57,7 @@ pub struct InTransaction {
     pub producer: ProducerId,
     /// Its epoch.
     pub epoch: ProducerEpoch,
-    /// The guard from [`Journal::verification`], once the transaction coordinator has confirmed the
+    /// The guard from [`PartitionWriter::verification`], once the transaction coordinator has confirmed the
     /// transaction; none if no confirmation was needed.
     pub guard: Option<Guard>,
 }
@@ -181,22 +181,22 @@ impl From<Refused> for ProposeError {
     }
 }
 
-impl<E: Env> Journal<E> {
+impl<E: Env> PartitionWriter<E> {
     /// A journal on a partition that this broker leads, for its current leader epoch.
-    pub fn new(partition: Partition<E>) -> Journal<E> {
+    pub fn new(partition: Partition<E>) -> PartitionWriter<E> {
         let epoch = partition.epoch();
-        Journal { partition, epoch, loads: Loads::default(), is_resumed: false }
+        PartitionWriter { partition, epoch, loads: Loads::default(), is_resumed: false }
     }
 
     /// Its replays take turns with these.
-    pub fn with_loads(self, loads: Loads) -> Journal<E> {
-        Journal { loads, ..self }
+    pub fn with_loads(self, loads: Loads) -> PartitionWriter<E> {
+        PartitionWriter { loads, ..self }
     }
 
     /// If so, its runtime waits for [`Runtime::resume`](crate::runtime::Runtime::resume).
     #[doc(hidden)]
-    pub fn resumed(self, is_resumed: bool) -> Journal<E> {
-        Journal { is_resumed, ..self }
+    pub fn resumed(self, is_resumed: bool) -> PartitionWriter<E> {
+        PartitionWriter { is_resumed, ..self }
     }
 
     /// Whether this broker leads in the journal's leader epoch, and the log accepts records.
@@ -209,7 +209,7 @@ impl<E: Env> Journal<E> {
         self.epoch
     }
 
-    /// Waits until [`Journal::is_led`] may have become false. The caller must check again.
+    /// Waits until [`PartitionWriter::is_led`] may have become false. The caller must check again.
     pub async fn led(&self) {
         while self.is_led() {
             // The watch closes when the leader epoch ends or the watermark falls. The largest
@@ -223,7 +223,7 @@ impl<E: Env> Journal<E> {
     }
 
     /// Appends records, all or none, in order; they take the offsets from the one returned to
-    /// [`Journal::end`]. If they are part of a transaction, they count once that is committed.
+    /// [`PartitionWriter::end`]. If they are part of a transaction, they count once that is committed.
     /// Synchronous.
     pub fn propose<R: Stored>(
         &self,

@@ -10,7 +10,7 @@
 //!
 //! A machine on a partition with changing leaders lives for one leader epoch ([`Runtime::lead`]).
 //! While it loads, it refuses requests at once. When the epoch ends, all waiting requests learn
-//! that the coordinator has moved, and late appends fail ([`Journal::propose`] compares the epoch).
+//! that the coordinator has moved, and late appends fail ([`PartitionWriter::propose`] compares the epoch).
 //! The machine stops by itself; the next leader starts another.
 
 pub(crate) mod driver;
@@ -33,7 +33,7 @@ use engine::wait::Watch;
 use futures_lite::future;
 use replication::partition::{Commit, Lost};
 
-use crate::journal::{InTransaction, Journal, ProposeError, ReplayError};
+use crate::journal::{InTransaction, PartitionWriter, ProposeError, ReplayError};
 use crate::limits::REQUESTS_WAITING_MAX;
 use crate::machine::{Machine, Stored};
 use driver::{Driver, Log, PendingCommit};
@@ -52,7 +52,7 @@ impl<E: Env, M: Machine> Clone for Runtime<E, M> {
 
 struct Inner<E: Env, M: Machine> {
     env: E,
-    journal: Journal<E>,
+    journal: PartitionWriter<E>,
     driver: Driver<E, M, JournalCommit<E>>,
     hard: RefCell<M::Replicated>,
     /// `hard` reflects the log below this offset.
@@ -114,7 +114,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
     /// loads in the background; meanwhile requests get [`RequestError::Loading`]. Stops by itself
     /// when the epoch ends: all waiting and later requests get [`RequestError::NotCoordinator`]. If
     /// the log cannot be loaded, they get [`RequestError::Ended`].
-    pub fn lead(env: &E, journal: Journal<E>, config: M::Config) -> Runtime<E, M>
+    pub fn lead(env: &E, journal: PartitionWriter<E>, config: M::Config) -> Runtime<E, M>
     where
         M: Machine<Effect = Infallible>,
     {
@@ -127,7 +127,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
     /// call the runtime; tasks that it spawns may.
     pub fn lead_with(
         env: &E,
-        journal: Journal<E>,
+        journal: PartitionWriter<E>,
         config: M::Config,
         sink: impl Fn(M::Effect) + 'static,
     ) -> Runtime<E, M> {
@@ -343,7 +343,7 @@ impl<E: Env, M: Machine> Log<M, JournalCommit<E>> for Writer<'_, E, M> {
 /// The commit of a journal's records below `end`.
 #[derive(Clone)]
 struct JournalCommit<E: Env> {
-    journal: Journal<E>,
+    journal: PartitionWriter<E>,
     commit: Commit,
     end: Offset,
 }

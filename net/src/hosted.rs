@@ -16,7 +16,7 @@ use coordinator::controller::{self, NewTopic, RefusalKind, USUAL_REPLICAS};
 use coordinator::group::config::RECORDS_BYTES_MAX;
 use coordinator::group::partition_of;
 use coordinator::image::delta::Delta;
-use coordinator::journal::Journal;
+use coordinator::journal::PartitionWriter;
 use coordinator::limits::REQUEST_RECORDS_BYTES_MAX;
 use coordinator::machine::{Footprint, Machine};
 use coordinator::runtime::{Runtime, Suspended};
@@ -61,7 +61,8 @@ pub trait Coordinator<E: NetEnv>: Footprint<Request: Send, Reply: Send> {
     /// Settings of the topic.
     fn topic(shard: &Shard<E>) -> &InternalTopic;
     /// Starts a machine on the log that stores its state.
-    fn begin(shard: &Shard<E>, id: TopicPartition, journal: Journal<E>) -> Runtime<E, Self>;
+    fn begin(shard: &Shard<E>, id: TopicPartition, journal: PartitionWriter<E>)
+    -> Runtime<E, Self>;
     /// Whether a request may wait for other clients, for as long as its own client stays.
     fn waits(_request: &Self::Request) -> bool {
         false
@@ -148,7 +149,7 @@ pub struct Host<E: NetEnv, M: Machine> {
 }
 
 struct Running<E: NetEnv, M: Machine> {
-    journal: Journal<E>,
+    journal: PartitionWriter<E>,
     runtime: Runtime<E, M>,
 }
 
@@ -185,7 +186,8 @@ impl<E: NetEnv, M: Coordinator<E>> Host<E, M> {
         if self.machines.borrow().contains_key(&id) {
             return;
         }
-        let journal = Journal::new(partition.clone()).with_loads(shard.options().loads.clone());
+        let journal =
+            PartitionWriter::new(partition.clone()).with_loads(shard.options().loads.clone());
         let runtime =
             <M as Coordinator<E>>::begin(shard, id, journal.clone().resumed(state.is_some()));
         self.machines.borrow_mut().insert(id, Running { journal, runtime: runtime.clone() });

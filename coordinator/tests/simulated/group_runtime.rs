@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coordinator::group::request::*;
 use coordinator::group::{GroupConfig, Groups};
-use coordinator::journal::{Journal, ProposeError};
+use coordinator::journal::{PartitionWriter, ProposeError};
 use coordinator::limits::BATCH_BYTES_MAX;
 use coordinator::runtime::{RequestError, Runtime};
 use engine::Store;
@@ -65,7 +65,7 @@ fn leadership(leader: BrokerId, epoch: i32, version: i32, replicas: &[BrokerId])
 }
 
 fn lead(env: &SimEnv, partition: &Partition<SimEnv>) -> Runtime<SimEnv, Groups> {
-    Runtime::lead(env, Journal::new(partition.clone()), GroupConfig::default())
+    Runtime::lead(env, PartitionWriter::new(partition.clone()), GroupConfig::default())
 }
 
 fn commit_to(group: &str, offset: i64) -> Request {

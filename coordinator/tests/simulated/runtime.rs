@@ -7,7 +7,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinator::journal::{Journal, ProposeError};
+use coordinator::journal::{PartitionWriter, ProposeError};
 use coordinator::limits::{ANSWERS_AT_ONCE_MAX, BATCH_BYTES_MAX, REQUESTS_WAITING_MAX};
 use coordinator::machine::{Machine, Observed, Outcome, Stored, Token};
 use coordinator::runtime::{RequestError, Runtime};
@@ -135,7 +135,7 @@ impl Machine for Sum {
     }
 }
 
-async fn open(env: &SimEnv) -> (Runtime<SimEnv, Sum>, Journal<SimEnv>) {
+async fn open(env: &SimEnv) -> (Runtime<SimEnv, Sum>, PartitionWriter<SimEnv>) {
     let store = Store::open(env, "/data").await.unwrap();
     let config = LogConfig {
         message_bytes_max: BATCH_BYTES_MAX,
@@ -149,7 +149,7 @@ async fn open(env: &SimEnv) -> (Runtime<SimEnv, Sum>, Journal<SimEnv>) {
             .await
             .unwrap();
     let me = BrokerId(1);
-    let journal = Journal::new(Partition::lead(env, log, me, LeaderEpoch(0), &[me]));
+    let journal = PartitionWriter::new(Partition::lead(env, log, me, LeaderEpoch(0), &[me]));
     let runtime = Runtime::lead(env, journal.clone(), Duration::from_secs(1));
     runtime.loaded().await;
     (runtime, journal)

@@ -7,7 +7,7 @@ use coordinator::group::consumer::JOIN_EPOCH;
 use coordinator::group::consumer::topics::View;
 use coordinator::group::request::{CommitOffsets, Reply, Request};
 use coordinator::group::{GroupConfig, Groups, share};
-use coordinator::journal::{self, Journal};
+use coordinator::journal::{self, PartitionWriter};
 use coordinator::runtime::Runtime;
 use coordinator::transaction::request::Producer;
 use engine::env::Queue;
@@ -40,7 +40,11 @@ impl<E: NetEnv> Coordinator<E> for Groups {
         &shard.options().broker.offsets_topic
     }
 
-    fn begin(shard: &Shard<E>, _: TopicPartition, journal: Journal<E>) -> Runtime<E, Groups> {
+    fn begin(
+        shard: &Shard<E>,
+        _: TopicPartition,
+        journal: PartitionWriter<E>,
+    ) -> Runtime<E, Groups> {
         let mut config = shard.options().broker.groups.clone();
         set_records_bytes_max(&mut config, records_bytes_max(shard, OFFSETS_TOPIC));
         let runtime = Runtime::lead(shard.env(), journal, config);

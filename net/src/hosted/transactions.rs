@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coordinator::cluster::names::TRANSACTIONS_TOPIC;
 use coordinator::image::Image;
-use coordinator::journal::Journal;
+use coordinator::journal::PartitionWriter;
 use coordinator::runtime::Runtime;
 use coordinator::transaction::Transactions;
 use coordinator::transaction::request::{
@@ -69,7 +69,11 @@ impl<E: NetEnv> Coordinator<E> for Transactions {
         &shard.options().broker.transactions.topic
     }
 
-    fn begin(shard: &Shard<E>, id: TopicPartition, journal: Journal<E>) -> Runtime<E, Self> {
+    fn begin(
+        shard: &Shard<E>,
+        id: TopicPartition,
+        journal: PartitionWriter<E>,
+    ) -> Runtime<E, Self> {
         let (sending, epoch) = (Rc::downgrade(&shard.0), journal.epoch());
         let mut config = shard.options().broker.transactions.machine.clone();
         config.records_bytes_max = records_bytes_max(shard, TRANSACTIONS_TOPIC);
