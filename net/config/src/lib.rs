@@ -331,7 +331,7 @@ pub struct Resolved {
     /// The given values, by name.
     given: BTreeMap<&'static str, Given>,
     /// The security settings, without their secrets.
-    trust: Vec<Shown>,
+    trust: Vec<ConfigEntry>,
     bucket: Option<self::tiering::BucketConfig>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
@@ -707,7 +707,7 @@ impl Layers {
     }
 
     /// Sorts the given settings by their effect. `trust` has those of security.
-    fn review(&self, trust: &[Shown]) -> Review {
+    fn review(&self, trust: &[ConfigEntry]) -> Review {
         let ignored = self.ignored.iter().chain(&self.removed).chain(&self.of_vendors);
         let ignored: BTreeSet<String> = ignored.cloned().collect();
         let given = self.given.iter().map(|(name, given)| (*name, &given.source));
@@ -761,7 +761,7 @@ fn nearest<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> String {
 
 /// One setting as it is shown: by `ringbolt config` and DescribeConfigs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shown {
+pub struct ConfigEntry {
     /// Its name.
     pub name: &'static str,
     /// Its value; `None`: unset, or secret ([`trust::is_secret`]).
@@ -781,15 +781,15 @@ impl Resolved {
     }
 
     /// Every setting with its value, in the order of the tables.
-    pub fn shown(&self) -> impl Iterator<Item = Shown> {
+    pub fn shown(&self) -> impl Iterator<Item = ConfigEntry> {
         let rows = settings::SETTINGS.iter().map(|row| self.shown_row(row));
         rows.chain(self.trust.iter().cloned()).chain(self.shown_log())
     }
 
-    fn shown_row(&self, row: &settings::Setting) -> Shown {
+    fn shown_row(&self, row: &settings::Setting) -> ConfigEntry {
         let given = self.given.get(row.name);
         let text = given.map_or(row.default, |given| given.text.trim());
-        Shown {
+        ConfigEntry {
             name: row.name,
             value: (!text.is_empty()).then(|| text.to_string()),
             source: given.map_or(Source::Default, |given| given.source.clone()),
@@ -800,7 +800,7 @@ impl Resolved {
 
     /// The broker-wide values of topic settings. Each appears under its most precise name, and
     /// under another name (minutes, hours) if that one was given.
-    fn shown_log(&self) -> impl Iterator<Item = Shown> {
+    fn shown_log(&self) -> impl Iterator<Item = ConfigEntry> {
         log::properties().filter_map(|log::Property { setting, synonym }| {
             let given = self.given.get(synonym.name);
             let first = setting.synonyms[0].name == synonym.name;
@@ -811,7 +811,7 @@ impl Resolved {
                 None => return None,
             };
             let of_any = setting.synonyms.iter().find_map(|synonym| self.given.get(synonym.name));
-            Some(Shown {
+            Some(ConfigEntry {
                 name: synonym.name,
                 value: Some(value),
                 source: of_any.map_or(Source::Default, |given| given.source.clone()),

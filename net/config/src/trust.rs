@@ -11,7 +11,7 @@ use security::{Protocol, Secret};
 
 use super::admin::HTTPS_LISTENER;
 use super::settings::Setting;
-use super::{BrokerConfig, Layers, Shown, Source, listeners, names, variable_name};
+use super::{BrokerConfig, ConfigEntry, Layers, Source, listeners, names, variable_name};
 
 mod rows;
 mod unknown;
@@ -111,7 +111,7 @@ impl Layers {
     }
 
     /// Fills `config.security`, and returns the settings as they may be shown.
-    pub(super) fn finish_trust(&mut self, config: &mut BrokerConfig) -> Vec<Shown> {
+    pub(super) fn finish_trust(&mut self, config: &mut BrokerConfig) -> Vec<ConfigEntry> {
         let map = protocol_map(self.text(MAP)).unwrap_or_else(|why| {
             self.wrong(MAP, &why);
             BTreeMap::new()
@@ -290,11 +290,11 @@ fn protocol_map(text: &str) -> Result<BTreeMap<String, Protocol>, String> {
 }
 
 /// Every row, then the keys with a prefix. A secret has no value here.
-fn shown(mut values: Values) -> Vec<Shown> {
+fn shown(mut values: Values) -> Vec<ConfigEntry> {
     let show = |name, (row, text, source): (&Setting, Secret, Source)| {
         let text = Some(text.expose_text().trim()).filter(|it| !it.is_empty() && !is_secret(name));
         let (value, kind) = (text.map(String::from), row.values.kind());
-        Shown { name, value, source, kind, sentence: row.sentence }
+        ConfigEntry { name, value, source, kind, sentence: row.sentence }
     };
     let mut shown = Vec::new();
     for row in rows() {

@@ -3,7 +3,7 @@
 
 use engine::config::Kind;
 
-use super::{Layers, Resolved, Shown, Source, dynamic, log, settings};
+use super::{ConfigEntry, Layers, Resolved, Source, dynamic, log, settings};
 
 const USE_LISTENERS: &str = "write the address into listeners and advertised.listeners";
 const USE_METRICS: &str = "no Java reporter runs; set admin.listener, and scrape its /metrics";
@@ -99,7 +99,7 @@ impl Layers {
 
 impl Resolved {
     /// The settings for DescribeConfigs: [`Resolved::shown`], and Kafka's other names that tools read.
-    pub fn described(&self) -> Vec<Shown> {
+    pub fn described(&self) -> Vec<ConfigEntry> {
         let mut all = Vec::from_iter(self.shown());
         let older_names = [
             ("broker.id", "node.id", self.config.node_id.to_string()),
@@ -108,7 +108,7 @@ impl Resolved {
         for (name, newer, value) in older_names {
             let newer = self.shown_row(settings::find(newer).expect("it has a row"));
             let kind = if newer.kind == Kind::List { Kind::String } else { newer.kind };
-            all.push(Shown { name, value: Some(value), kind, ..newer });
+            all.push(ConfigEntry { name, value: Some(value), kind, ..newer });
         }
         for log::Property { setting, synonym } in log::properties() {
             if all.iter().any(|shown| shown.name == synonym.name) {
@@ -122,11 +122,11 @@ impl Resolved {
                 unit => (millis.map(|millis| (millis / unit).to_string()), Kind::Int),
             };
             let (name, sentence) = (synonym.name, setting.documentation());
-            all.push(Shown { name, value, source: Source::Default, kind, sentence });
+            all.push(ConfigEntry { name, value, source: Source::Default, kind, sentence });
         }
         all.extend(DESCRIBED.iter().map(|&(name, default)| {
             let given = self.given.get(name);
-            Shown {
+            ConfigEntry {
                 name,
                 value: Some(given.map_or(default, |given| given.text.trim()).to_owned()),
                 source: given.map_or(Source::Default, |given| given.source.clone()),

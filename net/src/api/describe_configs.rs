@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use config::dynamic::Dynamic;
-use config::{Shown, Source, copies, dynamic, log, settings, topic as topic_config, trust};
+use config::{ConfigEntry, Source, copies, dynamic, log, settings, topic as topic_config, trust};
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::names::check_topic_name;
 use coordinator::cluster::{Overrides, Topic};
@@ -122,7 +122,7 @@ fn told(
     setting: &'static Setting,
     own: Option<String>,
     dynamic: &Dynamic,
-    shown: &[Shown],
+    shown: &[ConfigEntry],
 ) -> QueryResult {
     let inherited = dynamic.log.text(setting.name).unwrap_or_else(|| setting.default.to_owned());
     let mut origins = Vec::new();
@@ -134,7 +134,8 @@ fn told(
         origins.extend(given(dynamic, synonym.name));
     }
     for synonym in setting.synonyms {
-        let given = |shown: &&Shown| shown.name == synonym.name && shown.source != Source::Default;
+        let given =
+            |shown: &&ConfigEntry| shown.name == synonym.name && shown.source != Source::Default;
         origins.extend(shown.iter().find(given).map(|shown| Origin {
             name: shown.name,
             value: shown.value.clone(),
@@ -186,7 +187,8 @@ fn group_settings(options: &Options, overrides: Option<&Overrides>) -> Vec<Query
         let is_own = overrides.is_some_and(|overrides| overrides.contains_key(setting.name));
         let (name, source) = (setting.name, SOURCE_GROUP);
         let own = is_own.then(|| Origin { name, value: value.clone(), source });
-        let given = |shown: &&Shown| shown.name == setting.usual && shown.source != Source::Default;
+        let given =
+            |shown: &&ConfigEntry| shown.name == setting.usual && shown.source != Source::Default;
         let given = options.settings.iter().find(given).map(|shown| Origin {
             name: setting.usual,
             value: shown.value.clone(),
@@ -274,7 +276,7 @@ fn of_share_group(
 /// All settings of this broker, including those that were only set dynamically.
 fn of_this_broker(Sources { options, image, dynamic }: Sources<'_>) -> Vec<QueryResult> {
     let (settings, defaults) = (&options.settings, options.topic_defaults(image));
-    let effective = |shown: &Shown| {
+    let effective = |shown: &ConfigEntry| {
         let mut told = of_broker(shown, dynamic);
         match shown.name {
             "num.partitions" => told.fill_default(defaults.partitions()),
@@ -322,7 +324,7 @@ fn only_dynamic(dynamic: &Dynamic, name: &str) -> Option<QueryResult> {
 }
 
 /// The dynamic settings for all brokers.
-fn of_all_brokers(settings: &[Shown], dynamic: &Dynamic) -> Vec<QueryResult> {
+fn of_all_brokers(settings: &[ConfigEntry], dynamic: &Dynamic) -> Vec<QueryResult> {
     let all = Dynamic { own: Overrides::new(), ..dynamic.clone() };
     let each = all.all.keys().filter_map(|name| {
         let shown = settings.iter().find(|shown| shown.name == name);
@@ -337,7 +339,7 @@ fn of_all_brokers(settings: &[Shown], dynamic: &Dynamic) -> Vec<QueryResult> {
 }
 
 /// One setting of the broker (Kafka's `ConfigHelper.createBrokerConfigEntry`).
-fn of_broker(shown: &Shown, dynamic: &Dynamic) -> QueryResult {
+fn of_broker(shown: &ConfigEntry, dynamic: &Dynamic) -> QueryResult {
     let mut origins: Vec<Origin> = given(dynamic, shown.name).collect();
     let value = origins.first().map_or_else(|| shown.value.clone(), |first| first.value.clone());
     if shown.source != Source::Default {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use config::placement::Mode;
-use config::{BrokerConfig, Resolved, Shown, Source};
+use config::{BrokerConfig, ConfigEntry, Resolved, Source};
 use coordinator::cluster::features::{
     DEFAULT_MIN_INSYNC, DEFAULT_PARTITIONS, DEFAULT_REPLICAS, FeatureRange, OFFSETS_REPLICAS,
 };
@@ -96,7 +96,7 @@ pub struct Options {
     /// All of the operator's settings.
     pub broker: BrokerConfig,
     /// The same with names and sources, as DescribeConfigs shows it.
-    pub settings: Vec<Shown>,
+    pub settings: Vec<ConfigEntry>,
 }
 
 /// This node's place in a cluster of several nodes.

@@ -4,7 +4,7 @@
 //! ceilings: memory that a pool does not use is page cache.
 
 use config::connections::UNLIMITED;
-use config::{BrokerConfig, Shown, Source};
+use config::{BrokerConfig, ConfigEntry, Source};
 use engine::batch::STORED_BYTES_MAX;
 use engine::journal;
 use engine::producers::PRODUCER_BYTES;
@@ -152,7 +152,7 @@ impl Sizing {
     }
 
     /// Lowers Kafka's default of compaction's key map where it would not fit. A value that is among the given `settings` stays.
-    pub fn fit(&self, config: &mut BrokerConfig, settings: &[Shown]) {
+    pub fn fit(&self, config: &mut BrokerConfig, settings: &[ConfigEntry]) {
         let is_default =
             |name| !settings.iter().any(|it| it.name == name && it.source != Source::Default);
         if is_default("log.cleaner.dedupe.buffer.size") {
