@@ -28,7 +28,7 @@ use crate::broker::partitions::read;
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 use crate::limits::Limit;
-use crate::share::deliver::{self, Answers, Fetched, Lent, Wanted, Wish};
+use crate::share::deliver::{self, Answers, FetchParams, Fetched, Lent, Wanted};
 use crate::share::{self, Failure};
 use crate::transport::budget::Account;
 
@@ -341,7 +341,7 @@ async fn acquire<E: NetEnv>(
     let (count, size) = (wanted.len().max(1), |bytes| usize::try_from(bytes).unwrap_or(0));
     let bytes_max = shard.options().broker.fetch_bytes_max.min(context.quotas().fetch_bytes_max());
     let bytes = size(request.max_bytes).min(bytes_max);
-    let wish = Wish {
+    let wish = FetchParams {
         member: member.clone(),
         reader: read::Reader { tenant: context.tenant(), account: account.clone() },
         records: if request.max_bytes > 0 { size(request.max_records) as u64 } else { 0 },

@@ -37,7 +37,7 @@ const STALL_PAUSE: Duration = Duration::from_millis(20);
 
 /// A member's wish for records.
 #[derive(Clone)]
-pub(crate) struct Wish {
+pub(crate) struct FetchParams {
     pub member: MemberKey,
     pub reader: Reader,
     /// How many records it may still get.
@@ -76,7 +76,7 @@ pub(crate) type Fetched = Vec<(TopicPartition, Result<Lent, ErrorCode>)>;
 /// goes on only if the client `may_go_on`.
 pub(crate) async fn fetch<E: NetEnv>(
     shard: &Shard<E>,
-    mut wish: Wish,
+    mut wish: FetchParams,
     partitions: Vec<Wanted>,
     until: Instant,
     may_go_on: impl Fn() -> bool,
@@ -139,9 +139,9 @@ fn by_owner<E: NetEnv>(
 /// Acquires from partitions of this shard. Returns the rest of the wish, too.
 async fn acquire_here<E: NetEnv>(
     shard: &Shard<E>,
-    mut wish: Wish,
+    mut wish: FetchParams,
     partitions: &[Wanted],
-) -> (Wish, Fetched) {
+) -> (FetchParams, Fetched) {
     let mut fetched = Vec::new();
     for &Wanted { id, is_new } in partitions {
         if wish.records == 0 && !is_new {
@@ -160,7 +160,7 @@ async fn acquire_here<E: NetEnv>(
 
 impl<E: NetEnv> SharePartition<E> {
     /// The offset to read from, and how many records that may give at most, if it is worth the read.
-    fn readable(&self, wish: &Wish, rules: &Rules) -> Option<(u64, u64)> {
+    fn readable(&self, wish: &FetchParams, rules: &Rules) -> Option<(u64, u64)> {
         let (from, limit) =
             self.view(|window| Some((window.next_offset(rules)?, window.limit(rules))))??;
         let bound = self.partition.bound(isolation(rules)).value();
@@ -174,7 +174,7 @@ impl<E: NetEnv> SharePartition<E> {
     }
 
     /// Waits until it is [readable](SharePartition::readable), or has ended.
-    async fn wait(&self, shard: &Shard<E>, wish: &Wish) {
+    async fn wait(&self, shard: &Shard<E>, wish: &FetchParams) {
         // A member that wants many bytes must not keep others from the first few.
         let _turn = if wish.bytes_min <= 1 { Some(self.waiters.take().await) } else { None };
         while self.is_live() {
@@ -206,7 +206,7 @@ impl<E: NetEnv> SharePartition<E> {
 async fn acquire<E: NetEnv>(
     shard: &Shard<E>,
     share: &Rc<SharePartition<E>>,
-    wish: &mut Wish,
+    wish: &mut FetchParams,
 ) -> Result<Option<Lent>, ErrorCode> {
     let (env, rules) = (shard.env(), share.group.settings(shard).rules);
     let log_start = share.partition.log_start().value();
@@ -242,7 +242,7 @@ async fn acquire<E: NetEnv>(
         wish.records = 0;
         return Ok(None);
     }
-    let Wish { records, is_strict, is_first, .. } = *wish;
+    let FetchParams { records, is_strict, is_first, .. } = *wish;
     let demand = Demand { member: &wish.member.member, records, is_strict, is_first };
     let acquire =
         |window: &mut Window| window.acquire(demand, from, &read.batches, &rules, env.now());
@@ -269,7 +269,7 @@ async fn first_of(mut all: Vec<std::pin::Pin<Box<dyn Future<Output = ()> + '_>>>
 
 async fn wait_anywhere<E: NetEnv>(
     shard: &Shard<E>,
-    wish: &Wish,
+    wish: &FetchParams,
     by_shard: &[(usize, Vec<Wanted>)],
 ) {
     let waits = by_shard.iter().map(|(owner, partitions)| {
@@ -285,7 +285,7 @@ async fn wait_anywhere<E: NetEnv>(
     future::or(first_of(waits.collect()), stopping).await;
 }
 
-async fn wait_here<E: NetEnv>(shard: &Shard<E>, wish: &Wish, partitions: &[Wanted]) {
+async fn wait_here<E: NetEnv>(shard: &Shard<E>, wish: &FetchParams, partitions: &[Wanted]) {
     let shares = partitions.iter().map(|it| partition::find(shard, &wish.member.group, it.id));
     // One has ended since the last round. The next round opens it again, or has its error.
     let Some(shares) = shares.collect::<Option<Vec<_>>>() else { return };
