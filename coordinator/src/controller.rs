@@ -106,9 +106,9 @@ impl Machine for Controller {
                 let altered = isr::alter(seen, &soft.reports, broker, epoch, partitions, records);
                 Reply::AlteredPartitions(altered)
             }
-            Request::NewTerms { broker, epoch, partitions } => {
-                Reply::NewTerms(isr::renew_leaderships(seen, broker, epoch, &partitions, records))
-            }
+            Request::BumpLeaderEpoch { broker, epoch, partitions } => Reply::BumpLeaderEpoch(
+                isr::renew_leaderships(seen, broker, epoch, &partitions, records),
+            ),
             Request::LostReplicas { broker, epoch, partitions, are_gone } => {
                 Reply::LostReplicas(isr::lose(seen, (broker, epoch), partitions, are_gone, records))
             }

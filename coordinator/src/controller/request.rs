@@ -100,7 +100,7 @@ pub enum Request {
     /// A leader cannot continue in its leader epoch: another replica must lead, or the same one in
     /// a new epoch. Brokers of the first release send this after they drop batches on a full
     /// device, and later ones when no follower reaches them.
-    NewTerms {
+    BumpLeaderEpoch {
         /// The leader.
         broker: BrokerId,
         /// Its uptime session.
@@ -163,7 +163,7 @@ impl Request {
             Request::RegisterBroker(_)
                 | Request::Heartbeat(_)
                 | Request::AlterPartitions { .. }
-                | Request::NewTerms { .. }
+                | Request::BumpLeaderEpoch { .. }
                 | Request::LostReplicas { .. }
                 | Request::AllocateProducerIds { .. }
                 | Request::PurgedTopics { .. }
@@ -215,8 +215,8 @@ pub enum Reply {
     /// To `AlterPartitions`: one per partition, in request order, or a refusal of the broker
     /// itself.
     AlteredPartitions(Result<AlteredPartitions, Refusal>),
-    /// To `NewTerms`.
-    NewTerms(Result<(), Refusal>),
+    /// To `BumpLeaderEpoch`.
+    BumpLeaderEpoch(Result<(), Refusal>),
     /// To `LostReplicas`: the partitions that other replicas have and lead. The broker has left
     /// their ISRs and may remove its copies. For the rest, its copy may be the best one left.
     LostReplicas(Result<Vec<TopicPartition>, Refusal>),

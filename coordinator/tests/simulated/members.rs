@@ -233,7 +233,9 @@ fn a_spent_term_ends_with_another_leader_if_there_is_one() {
         let broker = BrokerId(leader);
         let epoch = c.cluster.broker(broker).unwrap().epoch;
         let partitions = vec![(id, LeaderEpoch(term))];
-        let Reply::NewTerms(done) = c.ask(Request::NewTerms { broker, epoch, partitions }) else {
+        let Reply::BumpLeaderEpoch(done) =
+            c.ask(Request::BumpLeaderEpoch { broker, epoch, partitions })
+        else {
             panic!()
         };
         done.unwrap();

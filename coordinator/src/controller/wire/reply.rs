@@ -27,7 +27,7 @@ layout! {
         UnregisteredBroker(done: Result<(), RefusalV1>),
         UpdatedFeatures(done: Result<(), (String, RefusalV1)>),
         PurgedTopics,
-        NewTerms(done: Result<(), RefusalV1>),
+        BumpLeaderEpoch(done: Result<(), RefusalV1>),
         LostReplicas(partitions: Result<Vec<([u8; 16], i32)>, RefusalV1>),
         AlteredAccess(edits: Vec<Result<EditedV1, RefusalV1>>),
         AlteredLink(topics: Result<Named, RefusalV1>),

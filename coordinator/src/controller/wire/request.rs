@@ -32,7 +32,7 @@ layout! {
         UnregisterBroker { broker: i32, },
         UpdateFeatures { updates: Vec<FeatureUpdateV1>, validate_only: bool, },
         PurgedTopics { broker: i32, topics: Vec<[u8; 16]>, },
-        NewTerms { broker: i32, epoch: i64, partitions: Vec<(([u8; 16], i32), i32)>, },
+        BumpLeaderEpoch { broker: i32, epoch: i64, partitions: Vec<(([u8; 16], i32), i32)>, },
         AlterGroupConfigs { groups: Vec<ConfigChangeV1>, validate_only: bool, } beside by,
         LostReplicas { broker: i32, epoch: i64, partitions: Vec<([u8; 16], i32)>, } beside are_gone,
         AlterAccess { edits: Vec<AccessEditV1>, validate_only: bool, },

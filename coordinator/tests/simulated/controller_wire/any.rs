@@ -34,7 +34,7 @@ pub fn number_of_request(request: &Request) -> u8 {
         Request::UnregisterBroker { .. } => 10,
         Request::UpdateFeatures { .. } => 11,
         Request::PurgedTopics { .. } => 12,
-        Request::NewTerms { .. } => 13,
+        Request::BumpLeaderEpoch { .. } => 13,
         Request::AlterGroupConfigs { .. } => 14,
         Request::LostReplicas { .. } => 15,
         Request::AlterLink { .. } => unreachable!("links/cases.rs has it"),
@@ -59,7 +59,7 @@ pub fn number_of_reply(reply: &Reply) -> u8 {
         Reply::UnregisteredBroker(_) => 10,
         Reply::UpdatedFeatures(_) => 11,
         Reply::PurgedTopics => 12,
-        Reply::NewTerms(_) => 13,
+        Reply::BumpLeaderEpoch(_) => 13,
         Reply::LostReplicas(_) => 14,
         Reply::AlteredLink(_) => unreachable!("links/cases.rs has it"),
         Reply::AlteredTier(_) => unreachable!("controller_wire.rs has it"),
@@ -319,7 +319,7 @@ impl Any {
                 partitions: self.list(Any::partition),
                 are_gone: false,
             },
-            _ => Request::NewTerms {
+            _ => Request::BumpLeaderEpoch {
                 broker,
                 epoch,
                 partitions: self.list(|any| (any.partition(), LeaderEpoch(any.word() as i32))),
@@ -390,7 +390,7 @@ impl Any {
             }),
             12 => Reply::PurgedTopics,
             14 => Reply::LostReplicas(self.result(|any| any.list(Any::partition))),
-            _ => Reply::NewTerms(self.result(|_| ())),
+            _ => Reply::BumpLeaderEpoch(self.result(|_| ())),
         }
     }
 }

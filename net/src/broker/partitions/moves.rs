@@ -274,8 +274,8 @@ async fn begin_leadership<E: NetEnv>(
     }
     let epoch = image.broker(broker).map_or(BrokerEpoch(-1), |broker| broker.epoch);
     let partitions = vec![(id, known.leader_epoch)];
-    match cx.control(Request::NewTerms { broker, epoch, partitions }).await {
-        Some(Reply::NewTerms(Ok(()))) => Ok(()),
+    match cx.control(Request::BumpLeaderEpoch { broker, epoch, partitions }).await {
+        Some(Reply::BumpLeaderEpoch(Ok(()))) => Ok(()),
         _ => Err(Stays::Leadership),
     }
 }

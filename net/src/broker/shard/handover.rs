@@ -75,8 +75,8 @@ pub(super) async fn unless_reached<E: NetEnv>(
     });
     let ids = BTreeSet::from_iter(shrinking.iter().map(|(id, ..)| *id));
     let partitions = Vec::from_iter(shrinking.into_iter().map(|(id, epoch, _)| (id, epoch)));
-    let request = Request::NewTerms { broker: shard.options().me, epoch, partitions };
-    if !ids.is_empty() && shard.control(request).await == Some(Reply::NewTerms(Ok(()))) {
+    let request = Request::BumpLeaderEpoch { broker: shard.options().me, epoch, partitions };
+    if !ids.is_empty() && shard.control(request).await == Some(Reply::BumpLeaderEpoch(Ok(()))) {
         tracing::warn!(
             partitions = ids.len(),
             "no follower reaches this broker, so others lead; see `ringbolt help incidents cut-off-broker`"

@@ -126,7 +126,7 @@ fn lose_the_followers_under_a_batch(seed: u64) {
                 let leadership =
                     image.partition(id.topic, id.partition).expect("known").leader_epoch;
                 followers.iter().for_each(|broker| world.fence(*broker));
-                world.decide(Request::NewTerms {
+                world.decide(Request::BumpLeaderEpoch {
                     broker: leader,
                     epoch,
                     partitions: vec![(id, leadership)],

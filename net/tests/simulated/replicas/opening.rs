@@ -137,7 +137,7 @@ fn a_follower_whose_truncation_meets_damage_is_repaired() {
         );
         let (broker, partitions) = (BROKERS[0], vec![(ids[0], follower.epoch())]);
         let epoch = world.decider.image().broker(broker).expect("registered").epoch;
-        world.decide(Request::NewTerms { broker, epoch, partitions });
+        world.decide(Request::BumpLeaderEpoch { broker, epoch, partitions });
         // The truncation passes over the damage, and its repair follows.
         world.sleep(1_000).await;
         world.settle(&ids).await;

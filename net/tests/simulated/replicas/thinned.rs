@@ -94,7 +94,7 @@ impl Walk<'_> {
                 self.heal();
                 let epoch = world.decider.image().broker(leader).expect("registered").epoch;
                 let partitions = vec![(self.id, partition.epoch())];
-                world.decide(Request::NewTerms { broker: leader, epoch, partitions });
+                world.decide(Request::BumpLeaderEpoch { broker: leader, epoch, partitions });
                 world.sleep(100).await;
             }
             10 => self.away.take().into_iter().for_each(|away| world.begin(away)),

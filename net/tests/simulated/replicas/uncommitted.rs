@@ -60,7 +60,7 @@ fn a_follower_that_truncates_keeps_no_other_partition_waiting() {
         world.machine(old).disk().spare_page_cache().set_hang(true);
         let partitions = vec![(ids[0], world.partition(old, ids[0]).unwrap().epoch())];
         let epoch = world.decider.image().broker(old).unwrap().epoch;
-        world.decide(Request::NewTerms { broker: old, epoch, partitions });
+        world.decide(Request::BumpLeaderEpoch { broker: old, epoch, partitions });
         assert_ne!(world.leader(ids[0]), Some(old));
         world.sleep(100).await;
         world.net.heal();

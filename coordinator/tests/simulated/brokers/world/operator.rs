@@ -128,7 +128,7 @@ impl World {
                 let Some(broker) = now.leader else { return };
                 let epoch = self.hard.broker(broker).map(|known| known.epoch).unwrap_or_default();
                 let leadership = LeaderEpoch(now.leader_epoch.0 - self.random.index(2) as i32);
-                Request::NewTerms { broker, epoch, partitions: vec![(id, leadership)] }
+                Request::BumpLeaderEpoch { broker, epoch, partitions: vec![(id, leadership)] }
             }
             12 => {
                 let level = 25 + self.random.index(2) as i16;
