@@ -35,13 +35,13 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    pub fn new(disk: &Disk, limit: usize, allowance: usize) -> Rc<Backlog> {
+    pub(crate) fn new(disk: &Disk, limit: usize, allowance: usize) -> Rc<Backlog> {
         let (pending, dirty, drained, last_drained, writers) = Default::default();
         let (disk, limit, allowance) = (disk.clone(), limit.into(), allowance.into());
         Rc::new(Backlog { pending, dirty, allowance, limit, disk, drained, last_drained, writers })
     }
 
-    pub fn resize(&self, limit: usize, allowance: usize) {
+    pub(crate) fn resize(&self, limit: usize, allowance: usize) {
         self.limit.set(limit);
         self.allowance.set(allowance);
         self.drained.raise(self.drained.value() + 1);
@@ -52,23 +52,23 @@ impl Backlog {
     }
 
     /// The bytes of frames and bulk.
-    pub fn pending_bytes(&self) -> usize {
+    pub(crate) fn pending_bytes(&self) -> usize {
         self.pending.get()
     }
 
-    pub fn add(&self, bytes: usize) {
+    pub(crate) fn add(&self, bytes: usize) {
         self.pending.update(|before| before + bytes);
     }
 
-    pub fn remove(&self, bytes: usize) {
+    pub(crate) fn remove(&self, bytes: usize) {
         self.subtract(&self.pending, bytes);
     }
 
-    pub fn add_dirty(&self, bytes: usize) {
+    pub(crate) fn add_dirty(&self, bytes: usize) {
         self.dirty.update(|before| before + bytes);
     }
 
-    pub fn remove_dirty(&self, bytes: usize) {
+    pub(crate) fn remove_dirty(&self, bytes: usize) {
         self.subtract(&self.dirty, bytes);
     }
 
@@ -78,17 +78,17 @@ impl Backlog {
     }
 
     /// Whether logs should defer no write, well before writers have to wait.
-    pub fn is_mostly_dirty(&self) -> bool {
+    pub(crate) fn is_mostly_dirty(&self) -> bool {
         self.dirty.get() > (self.limit.get() / 4).max(self.allowance.get() / 4 * 3)
     }
 
     /// Whether a writer would have to wait for room.
-    pub fn is_congested(&self) -> bool {
+    pub(crate) fn is_congested(&self) -> bool {
         self.bytes() > self.limit.get() || !self.writers.is_free()
     }
 
     /// Waits until it is within its limit, behind all earlier callers.
-    pub async fn room(&self) {
+    pub(crate) async fn room(&self) {
         if self.is_congested() {
             let _turn = self.writers.take().await;
             self.drained_to(self.limit.get()).await;
@@ -96,7 +96,7 @@ impl Backlog {
     }
 
     /// Whether there will be no room soon.
-    pub fn is_stalled(&self, now: Instant) -> bool {
+    pub(crate) fn is_stalled(&self, now: Instant) -> bool {
         let (excess, drained) =
             (self.bytes().saturating_sub(self.limit.get()), self.drained.value());
         let last = self.last_drained.get().filter(|(seen, _)| *seen == drained);
@@ -106,14 +106,14 @@ impl Backlog {
     }
 
     /// Waits until it is stalled.
-    pub async fn stalled(&self, env: &impl Env) {
+    pub(crate) async fn stalled(&self, env: &impl Env) {
         while !self.is_stalled(env.now()) {
             env.sleep_until(env.now().after(STALLED_AFTER / 2)).await;
         }
     }
 
     /// Waits until it has at most so many bytes, or the device has failed.
-    pub async fn drained_to(&self, bytes: usize) {
+    pub(crate) async fn drained_to(&self, bytes: usize) {
         while self.bytes() > bytes && !self.disk.has_failed() {
             let drained = async { _ = self.drained.reach(self.drained.value() + 1).await };
             or(drained, async { _ = self.disk.failure().await }).await;

@@ -87,7 +87,7 @@ impl<E: Env> Slab<E> {
 }
 
 impl<E: Env> Cache<E> {
-    pub fn new(
+    pub(crate) fn new(
         env: &E,
         capacity: usize,
         backlog: &Rc<Backlog>,
@@ -117,7 +117,7 @@ impl<E: Env> Cache<E> {
 
     /// Ensures that a segment's last run takes `len` more bytes, which begin with offset `base`. So many `logs`
     /// are being written to.
-    pub fn make_room(
+    pub(crate) fn make_room(
         self: &Rc<Self>,
         (segment, readers): (&Rc<Segment<E>>, &Rc<RefCell<Readers>>),
         base: Offset,
@@ -151,14 +151,14 @@ impl<E: Env> Cache<E> {
 
     /// Counts a read that it has served. Returns whether the reader may keep its slices: if slow readers have
     /// pinned much, further ones get copies.
-    pub fn on_hit(self: &Rc<Self>, bytes: usize) -> bool {
+    pub(crate) fn on_hit(self: &Rc<Self>, bytes: usize) -> bool {
         self.count(bytes);
         self.usage.hit_bytes.add(bytes as u64);
         self.pinned_bytes.get() <= self.capacity.get() / 4
     }
 
     /// Counts bytes that a reader has got from a file.
-    pub fn on_miss(&self, bytes: u64) {
+    pub(crate) fn on_miss(&self, bytes: u64) {
         self.usage.missed_bytes.add(bytes);
     }
 
@@ -184,12 +184,12 @@ impl<E: Env> Cache<E> {
     }
 
     /// Gives back all memory that is not needed.
-    pub fn release(&self) {
+    pub(crate) fn release(&self) {
         self.shrink_to(0);
     }
 
     /// Gives back the memory beyond so many bytes, as far as it is not needed.
-    pub fn shrink_to(&self, bytes: usize) {
+    pub(crate) fn shrink_to(&self, bytes: usize) {
         self.spare.take();
         while self.size.get() > bytes
             && let Some(arena) = self.reclaim()
@@ -199,7 +199,7 @@ impl<E: Env> Cache<E> {
     }
 
     /// Changes its capacity. Slabs beyond that go as soon as they are written and sent.
-    pub fn set_capacity(&self, capacity: usize) {
+    pub(crate) fn set_capacity(&self, capacity: usize) {
         self.is_shrinking
             .set(self.capacity.replace(capacity) > capacity || self.is_shrinking.get());
         self.shrink_to(capacity);

@@ -32,7 +32,7 @@
 //!
 //! Source: Kafka's `Cleaner`, `LogCleanerManager` and `SkimpyOffsetMap`; KIP-58, KIP-354, KIP-534.
 
-pub mod aborts;
-pub mod filter;
+pub(crate) mod aborts;
+pub(crate) mod filter;
 pub mod map;
-pub mod plan;
+pub(crate) mod plan;

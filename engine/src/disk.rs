@@ -96,11 +96,11 @@ impl Volume {
 pub(crate) struct SpaceReservation(Disk, Cell<(u64, u64)>);
 
 impl SpaceReservation {
-    pub fn new(disk: &Disk) -> SpaceReservation {
+    pub(crate) fn new(disk: &Disk) -> SpaceReservation {
         SpaceReservation(disk.clone(), Cell::default())
     }
 
-    pub fn set(&self, (bytes, files): (u64, u64)) {
+    pub(crate) fn set(&self, (bytes, files): (u64, u64)) {
         let (disk, (before, files_before)) = (&self.0.0, self.1.replace((bytes, files)));
         if bytes != before {
             disk.volume.promised_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);

@@ -66,7 +66,7 @@ pub(crate) struct Begun {
 }
 
 impl Begun {
-    pub fn at(&self) -> Instant {
+    pub(crate) fn at(&self) -> Instant {
         self.at
     }
 }
@@ -149,13 +149,13 @@ pub(crate) struct ReadTurn<'s> {
 
 impl ReadTurn<'_> {
     /// The length of the piece.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.piece.bytes()
     }
 
     /// Starts the piece if it may go to the device. If not, the caller tries again when `waker` is woken, and at the
     /// latest at the returned time.
-    pub fn try_start(&mut self, now: Instant, waker: &Waker) -> Result<(), Instant> {
+    pub(crate) fn try_start(&mut self, now: Instant, waker: &Waker) -> Result<(), Instant> {
         let mut state = self.scheduler.lock();
         if let Err(until) = state.pacer.try_start(&mut self.piece, now) {
             state.readers.insert(self.piece.ticket(), waker.clone());
@@ -166,7 +166,7 @@ impl ReadTurn<'_> {
     }
 
     /// Ends a piece that was read, and counts its speed.
-    pub fn finish(mut self, now: Instant) {
+    pub(crate) fn finish(mut self, now: Instant) {
         self.ended = Some(now);
     }
 

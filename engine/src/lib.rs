@@ -64,6 +64,8 @@
 //! A second record format, a second offset space, a retry of a failed sync, a `sim` feature (the
 //! simulator is an ordinary second environment), `unsafe` outside of the environments.
 
+#![deny(unreachable_pub)]
+
 pub mod batch;
 pub mod checkpoint;
 pub mod compaction;

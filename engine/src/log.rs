@@ -46,20 +46,20 @@ use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
 use crate::wait::{Closed, FairSemaphore, Gate, Semaphore, Watch};
 
-pub mod compact;
+pub(crate) mod compact;
 pub mod moving;
-pub mod read;
+pub(crate) mod read;
 pub mod recovery;
 pub mod repair;
-pub mod replicated;
+pub(crate) mod replicated;
 mod reserved;
 pub mod retention;
-pub mod scrub;
-pub mod span;
+pub(crate) mod scrub;
+pub(crate) mod span;
 mod start_marker;
-pub mod time;
-pub mod transactions;
-pub mod truncation;
+pub(crate) mod time;
+pub(crate) mod transactions;
+pub(crate) mod truncation;
 
 mod ages;
 mod aside;
@@ -760,16 +760,16 @@ impl<E: Env> State<E> {
     }
 
     /// The offset of the next record.
-    pub fn end(&self) -> Offset {
+    pub(crate) fn end(&self) -> Offset {
         self.progress.end()
     }
 
     /// The segment that is appended to.
-    pub fn active(&self) -> &Rc<Segment<E>> {
+    pub(crate) fn active(&self) -> &Rc<Segment<E>> {
         self.segments.back().expect("a log has an active segment")
     }
 
-    pub fn required(&self) -> Durability {
+    pub(crate) fn required(&self) -> Durability {
         match self.config.flush_messages {
             1 => Durability::Synced,
             _ => Durability::Written,
@@ -811,13 +811,13 @@ impl<E: Env> State<E> {
 }
 
 impl<E: Env> Inner<E> {
-    pub fn strong(&self) -> Rc<Inner<E>> {
+    pub(crate) fn strong(&self) -> Rc<Inner<E>> {
         self.me.upgrade().expect("a log is reached through its Rc")
     }
 
     /// Works in a task of its own, so that a caller that stops waiting leaves nothing half done.
     /// `None` if the log is closed.
-    pub async fn complete<T: 'static>(
+    pub(crate) async fn complete<T: 'static>(
         &self,
         queue: Queue,
         work: impl Future<Output = T> + 'static,
@@ -836,7 +836,7 @@ impl<E: Env> Inner<E> {
     }
 
     /// Starts a task for this log. Closing the log waits for it.
-    pub fn start(&self, queue: Queue, task: impl Future<Output = ()> + 'static) {
+    pub(crate) fn start(&self, queue: Queue, task: impl Future<Output = ()> + 'static) {
         if let Some(pass) = self.gate.enter() {
             self.env.spawn(queue, async move {
                 task.await;

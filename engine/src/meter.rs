@@ -43,7 +43,7 @@ pub(crate) struct Metered<'m, E: Env> {
 }
 
 impl<E: Env> Meter<E> {
-    pub fn new(
+    pub(crate) fn new(
         env: &E,
         scheduler: Arc<IoScheduler>,
         backlog: Rc<Backlog>,
@@ -55,7 +55,7 @@ impl<E: Env> Meter<E> {
     }
 
     /// The route of the next batches.
-    pub fn route(&self) -> Route {
+    pub(crate) fn route(&self) -> Route {
         if let Routing::Random(mean) = self.routing
             && self.env.now() >= self.changes_at.get()
         {
@@ -68,14 +68,14 @@ impl<E: Env> Meter<E> {
     }
 
     /// Adds to the counts of appended bytes.
-    pub fn count(&self, add: impl FnOnce(&mut Appends)) {
+    pub(crate) fn count(&self, add: impl FnOnce(&mut Appends)) {
         let mut appends = self.appends.get();
         add(&mut appends);
         self.appends.set(appends);
     }
 
     /// Begins an operation that writes the bytes of `completion`.
-    pub fn begin(&self, io: Io, completion: Completion) -> Metered<'_, E> {
+    pub(crate) fn begin(&self, io: Io, completion: Completion) -> Metered<'_, E> {
         Metered { meter: self, begun: self.scheduler.begin(io, self.env.now()), completion }
     }
 }

@@ -29,14 +29,14 @@ pub(crate) struct Position(u64);
 
 impl Position {
     /// Beyond every position of a log.
-    pub const MAX: Position = Position(u64::MAX);
+    pub(crate) const MAX: Position = Position(u64::MAX);
 
     /// Its number, for a watch.
-    pub fn value(self) -> u64 {
+    pub(crate) fn value(self) -> u64 {
         self.0
     }
 
-    pub fn plus(self, bytes: u64) -> Position {
+    pub(crate) fn plus(self, bytes: u64) -> Position {
         Position(self.0 + bytes)
     }
 }
@@ -110,7 +110,7 @@ impl Offsets {
 
 impl Progress {
     /// The progress of a log that is entirely on the device, and whose `active` segment has this base offset.
-    pub fn new(end: Offset, active: Offset, is_mutated: bool) -> Progress {
+    pub(crate) fn new(end: Offset, active: Offset, is_mutated: bool) -> Progress {
         let offsets = Offsets::durable(end, active);
         let progress = Progress { offsets, is_mutated, ..Progress::default() };
         progress.assert_order();
@@ -118,50 +118,50 @@ impl Progress {
     }
 
     /// Batches of `len` bytes have made the log end at `end`.
-    pub fn on_appended(&mut self, end: Offset, len: u64) {
+    pub(crate) fn on_appended(&mut self, end: Offset, len: u64) {
         assert!(end > self.offsets.end && len > 0, "a batch has an offset and bytes");
         (self.offsets.end, self.appended) = (end, self.appended.plus(len));
         self.assert_order();
     }
 
     /// The synced journal does not take the batches from `base` to the end.
-    pub fn on_bypassed(&mut self, base: Offset) {
+    pub(crate) fn on_bypassed(&mut self, base: Offset) {
         let from = if self.is_unjournaled() { self.offsets.unjournaled.start } else { base };
         (self.offsets.unjournaled, self.bypassed) = (from..self.offsets.end, self.appended);
         self.assert_order();
     }
 
     /// A new segment begins at the end.
-    pub fn on_rolled(&mut self) {
+    pub(crate) fn on_rolled(&mut self) {
         assert!(self.offsets.end > self.mark().segment, "an empty segment gets no successor");
         self.offsets.unnamed.push(self.offsets.end);
     }
 
     /// A file is to be created or trimmed. That takes one byte of the stream.
-    pub fn on_file_change(&mut self) {
+    pub(crate) fn on_file_change(&mut self) {
         self.appended = self.appended.plus(1);
     }
 
     /// The bytes below `to` are no longer deferred.
-    pub fn on_requested(&mut self, to: Position) {
+    pub(crate) fn on_requested(&mut self, to: Position) {
         self.requested = self.requested.max(to);
         self.assert_order();
     }
 
     /// A task wants everything flushed that has been appended.
-    pub fn on_flush_wanted(&mut self) {
+    pub(crate) fn on_flush_wanted(&mut self) {
         self.flush_wanted = self.appended;
     }
 
     /// The buffered journal has taken the batches below `end`.
-    pub fn on_buffering(&mut self, end: Offset) {
+    pub(crate) fn on_buffering(&mut self, end: Offset) {
         self.offsets.buffering = end;
         self.assert_order();
     }
 
     /// The buffered journal has written everything up to a mark that did not survive the process before.
     /// Returns whether the mark still counts.
-    pub fn on_buffered(&mut self, mark: Mark) -> bool {
+    pub(crate) fn on_buffered(&mut self, mark: Mark) -> bool {
         let counts = self.counts(mark);
         if counts {
             self.offsets.written = self.offsets.written.max(mark.end);
@@ -171,7 +171,7 @@ impl Progress {
     }
 
     /// The synced journal has written its batches up to a mark. Returns whether the mark still counts.
-    pub fn on_journaled(&mut self, mark: Mark) -> bool {
+    pub(crate) fn on_journaled(&mut self, mark: Mark) -> bool {
         let counts = self.counts(mark);
         if counts {
             self.offsets.journaled = self.offsets.journaled.max(mark.end);
@@ -182,7 +182,7 @@ impl Progress {
     }
 
     /// The files have `len` more bytes of the stream, and all batches below `end`.
-    pub fn on_stored(&mut self, len: u64, end: Offset) {
+    pub(crate) fn on_stored(&mut self, len: u64, end: Offset) {
         self.stored = self.stored.plus(len);
         self.requested = self.requested.max(self.stored);
         if !self.has_ended {
@@ -193,7 +193,7 @@ impl Progress {
 
     /// Everything up to a mark is durable in the segments, and so are their names. Returns whether the mark's
     /// offsets still count.
-    pub fn on_flushed(&mut self, mark: Mark) -> bool {
+    pub(crate) fn on_flushed(&mut self, mark: Mark) -> bool {
         self.flushed = self.flushed.max(mark.position);
         let counts = self.counts(mark);
         if counts {
@@ -207,14 +207,14 @@ impl Progress {
     }
 
     /// The log now ends at `end`, durably, in the segment with base offset `active`.
-    pub fn on_truncated(&mut self, end: Offset, active: Offset) {
+    pub(crate) fn on_truncated(&mut self, end: Offset, active: Offset) {
         self.offsets = Offsets::durable(end, active);
         self.truncations += 1;
         self.assert_order();
     }
 
     /// The log acknowledges nothing more. Its files may still get the batches that it has taken.
-    pub fn on_ended(&mut self) {
+    pub(crate) fn on_ended(&mut self) {
         self.has_ended = true;
     }
 
@@ -255,93 +255,93 @@ impl Progress {
     }
 
     /// The offset of the next record.
-    pub fn end(&self) -> Offset {
+    pub(crate) fn end(&self) -> Offset {
         self.offsets.end
     }
 
     /// The records below this survive the process.
-    pub fn written(&self) -> Offset {
+    pub(crate) fn written(&self) -> Offset {
         self.offsets.written
     }
 
     /// The records below this survive a power cut.
-    pub fn synced(&self) -> Offset {
+    pub(crate) fn synced(&self) -> Offset {
         self.offsets.synced
     }
 
     /// The first offset that is neither written nor on its way through the buffered journal.
-    pub fn unbuffered_from(&self) -> Offset {
+    pub(crate) fn unbuffered_from(&self) -> Offset {
         self.offsets.buffering.max(self.offsets.written)
     }
 
-    pub fn appended(&self) -> Position {
+    pub(crate) fn appended(&self) -> Position {
         self.appended
     }
 
-    pub fn requested(&self) -> Position {
+    pub(crate) fn requested(&self) -> Position {
         self.requested
     }
 
-    pub fn stored(&self) -> Position {
+    pub(crate) fn stored(&self) -> Position {
         self.stored
     }
 
-    pub fn flushed(&self) -> Position {
+    pub(crate) fn flushed(&self) -> Position {
         self.flushed
     }
 
     /// The number of truncations. Data that was read while it changed may be gone.
-    pub fn truncations(&self) -> u64 {
+    pub(crate) fn truncations(&self) -> u64 {
         self.truncations
     }
 
     /// The present end.
-    pub fn mark(&self) -> Mark {
+    pub(crate) fn mark(&self) -> Mark {
         self.mark_at(self.offsets.end)
     }
 
     /// The same for the batches below `end` alone.
-    pub fn mark_at(&self, end: Offset) -> Mark {
+    pub(crate) fn mark_at(&self, end: Offset) -> Mark {
         let segment = *self.offsets.unnamed.last().unwrap_or(&self.offsets.named);
         Mark { end, position: self.appended, truncations: self.truncations, segment }
     }
 
     /// The bytes that the writer must leave in the cache for now.
-    pub fn deferred_bytes(&self) -> u64 {
+    pub(crate) fn deferred_bytes(&self) -> u64 {
         self.appended.0 - self.requested.0
     }
 
     /// The bytes that the writer has been asked for, and that their files lack.
-    pub fn queued_bytes(&self) -> u64 {
+    pub(crate) fn queued_bytes(&self) -> u64 {
         self.requested.0 - self.stored.0
     }
 
-    pub fn unflushed_bytes(&self) -> u64 {
+    pub(crate) fn unflushed_bytes(&self) -> u64 {
         self.appended.0 - self.flushed.0
     }
 
     /// The bytes that neither the synced journal nor a flush has reported.
-    pub fn unsynced_bytes(&self) -> u64 {
+    pub(crate) fn unsynced_bytes(&self) -> u64 {
         self.appended.0 - self.reported.0
     }
 
     /// Whether there is a batch that only a flush can make durable.
-    pub fn is_unjournaled(&self) -> bool {
+    pub(crate) fn is_unjournaled(&self) -> bool {
         self.offsets.unjournaled.end > self.offsets.flushed
     }
 
     /// Whether such a batch is not even in its file.
-    pub fn is_unjournaled_in_cache(&self) -> bool {
+    pub(crate) fn is_unjournaled_in_cache(&self) -> bool {
         self.bypassed > self.stored
     }
 
     /// Whether a segment has begun since the last flush, so that its name may be lost.
-    pub fn has_rolled(&self) -> bool {
+    pub(crate) fn has_rolled(&self) -> bool {
         !self.offsets.unnamed.is_empty()
     }
 
     /// Whether a flush was asked for that has not happened.
-    pub fn is_flush_wanted(&self) -> bool {
+    pub(crate) fn is_flush_wanted(&self) -> bool {
         self.flush_wanted > self.flushed
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct Readers(SmallVec<[Reader; 1]>);
 
 impl Readers {
     /// A reader asks for the records from `next` on.
-    pub fn note(&mut self, id: ReaderId, next: Offset, now: Instant) {
+    pub(crate) fn note(&mut self, id: ReaderId, next: Offset, now: Instant) {
         let mut reader = Reader { id, next, seen_at: now, expected_until: now.after(EXPECTED_MIN) };
         if let Some(known) = self.0.iter_mut().find(|it| it.id == id) {
             let paused = now.after(EXPECTED_MAX.min(2 * now.since(known.seen_at)));
@@ -49,7 +49,7 @@ impl Readers {
     }
 
     /// Whether a reader that is expected back has yet to read a record below `end`.
-    pub fn want_below(&self, end: Offset, now: Instant) -> bool {
+    pub(crate) fn want_below(&self, end: Offset, now: Instant) -> bool {
         self.0.iter().any(|it| it.next < end && now < it.expected_until)
     }
 }

@@ -20,7 +20,7 @@ use crate::wait::Semaphore;
 mod ahead;
 mod checked;
 pub(crate) mod detached;
-pub mod index;
+pub(crate) mod index;
 pub mod markers;
 pub(crate) mod offset_gaps;
 pub(crate) mod output;
@@ -50,7 +50,7 @@ pub(crate) struct SectorStart {
 
 impl SectorStart {
     /// Notes bytes that were written at `pos` without the journal.
-    pub fn note<'b>(&mut self, pos: u64, parts: impl Iterator<Item = &'b [u8]>) {
+    pub(crate) fn note<'b>(&mut self, pos: u64, parts: impl Iterator<Item = &'b [u8]>) {
         self.bytes.truncate(self.before(pos).len());
         self.end = pos;
         for part in parts {
@@ -64,7 +64,7 @@ impl SectorStart {
     }
 
     /// The noted bytes, if they end at `pos`.
-    pub fn before(&self, pos: u64) -> &[u8] {
+    pub(crate) fn before(&self, pos: u64) -> &[u8] {
         if self.end == pos { &self.bytes } else { &[] }
     }
 }
@@ -134,7 +134,7 @@ pub(crate) struct Segment<E: Env> {
 
 impl<E: Env> Segment<E> {
     /// A segment with so many bytes.
-    pub fn new(base: Offset, size: u64) -> Rc<Segment<E>> {
+    pub(crate) fn new(base: Offset, size: u64) -> Rc<Segment<E>> {
         let gaps = match size {
             0 => KnownGaps::InMemory(OffsetGaps::default()),
             _ => KnownGaps::Unloaded,
@@ -143,7 +143,7 @@ impl<E: Env> Segment<E> {
     }
 
     /// Its first batch has this largest timestamp, and is appended or found at `now`.
-    pub fn begin_time(&self, at: Timestamp, now: Timestamp) {
+    pub(crate) fn begin_time(&self, at: Timestamp, now: Timestamp) {
         if self.first_timestamp.get().is_none() {
             self.begun.set(Some(now));
             self.first_timestamp.set(Some(if at.0 >= 0 { at } else { now }));
@@ -151,13 +151,13 @@ impl<E: Env> Segment<E> {
     }
 
     /// Its file, if that is open.
-    pub fn open_file(&self) -> Option<Rc<E::File>> {
+    pub(crate) fn open_file(&self) -> Option<Rc<E::File>> {
         self.touched.set(true);
         self.file.borrow().clone()
     }
 
     /// Its open file, opened for reading and writing if it was not.
-    pub async fn file(&self, env: &E, dir: &Path) -> io::Result<Rc<E::File>> {
+    pub(crate) async fn file(&self, env: &E, dir: &Path) -> io::Result<Rc<E::File>> {
         if let Some(file) = self.open_file() {
             return Ok(file);
         }
@@ -167,22 +167,22 @@ impl<E: Env> Segment<E> {
     }
 
     /// Creates the segment's file. The caller syncs the directory.
-    pub async fn create(&self, env: &E, dir: &Path) -> io::Result<Rc<E::File>> {
+    pub(crate) async fn create(&self, env: &E, dir: &Path) -> io::Result<Rc<E::File>> {
         Ok(self.keep(env.open_file(&log_path(dir, self.base), Open::Create).await?))
     }
 
     /// Makes this its open file.
-    pub fn keep(&self, file: E::File) -> Rc<E::File> {
+    pub(crate) fn keep(&self, file: E::File) -> Rc<E::File> {
         self.is_uncreated.set(false);
         self.file.borrow_mut().insert(Rc::new(file)).clone()
     }
 
     /// The writer's handle, if that is open.
-    pub fn output(&self) -> Option<Rc<Output<E>>> {
+    pub(crate) fn output(&self) -> Option<Rc<Output<E>>> {
         self.output.borrow().clone()
     }
 
-    pub fn keep_output(&self, output: Output<E>) -> Rc<Output<E>> {
+    pub(crate) fn keep_output(&self, output: Output<E>) -> Rc<Output<E>> {
         self.is_uncreated.set(false);
         self.has_had_output.set(true);
         // It has read the file's last block.
@@ -191,14 +191,14 @@ impl<E: Env> Segment<E> {
     }
 
     /// Whether the log's writer has something to do for it.
-    pub fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         self.is_uncreated.get()
             || self.wants_trim.get()
             || self.tail.borrow().unwritten_from().is_some()
     }
 
     /// Reads from its `file`, and from the tail where that begins.
-    pub async fn read_at(
+    pub(crate) async fn read_at(
         &self,
         file: &E::File,
         pos: u64,
@@ -218,7 +218,7 @@ impl<E: Env> Segment<E> {
     }
 
     /// Reads from its `file` alone.
-    pub async fn read_file(
+    pub(crate) async fn read_file(
         &self,
         file: &E::File,
         range: Range<u64>,
@@ -234,23 +234,23 @@ impl<E: Env> Segment<E> {
     }
 
     /// The bytes from the indexed batch at `pos` to the next one, if the index is complete.
-    pub fn indexed_span(&self, pos: u64) -> Option<u64> {
+    pub(crate) fn indexed_span(&self, pos: u64) -> Option<u64> {
         let next = self.index.borrow().as_ref().filter(|_| self.is_indexed())?.behind(pos);
         next.map_or(self.size.get(), |(next, _)| next.into()).checked_sub(pos)
     }
 
     /// Whether it is open for readers.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.file.borrow().is_some()
     }
 
     /// Whether the index covers all of it.
-    pub fn is_indexed(&self) -> bool {
+    pub(crate) fn is_indexed(&self) -> bool {
         self.index.borrow().is_some() && self.indexed.get() >= self.size.get()
     }
 
     /// Closes its handles, unless that could lose a write's error or the file itself.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let is_only_read = !self.dirty.get() || self.has_work() || self.output.borrow().is_some();
         if !self.replaced.get() && is_only_read {
             self.file.take();
@@ -262,18 +262,18 @@ impl<E: Env> Segment<E> {
     }
 
     /// Closes the writer's handle. All batches must be flushed.
-    pub fn close_output(&self) {
+    pub(crate) fn close_output(&self) {
         self.output.take();
     }
 
     /// Closes the file of a log that has ended, even if it is not flushed.
-    pub fn let_go(&self) {
+    pub(crate) fn let_go(&self) {
         self.file.take();
         self.output.take();
     }
 
     /// Drops a segment whose file has been removed. Unless a reader is left, another thread closes the file.
-    pub async fn drop_removed(self: Rc<Self>) {
+    pub(crate) async fn drop_removed(self: Rc<Self>) {
         let file = Rc::into_inner(self).and_then(|segment| segment.file.into_inner());
         if let Some(file) = file.and_then(Rc::into_inner) {
             file.close_removed().await;
@@ -281,7 +281,7 @@ impl<E: Env> Segment<E> {
     }
 
     /// Closes the file if it was not used since the last call (readers in flight keep theirs).
-    pub fn rest(&self) {
+    pub(crate) fn rest(&self) {
         self.ahead.forget();
         self.checked.forget();
         if !self.touched.replace(false) && !self.replaced.get() && !self.dirty.get() {
@@ -295,13 +295,13 @@ impl<E: Env> Segment<E> {
     }
 
     /// The end of the blocks that only its file has, and that no append will write again.
-    pub fn stable_bytes(&self) -> u64 {
+    pub(crate) fn stable_bytes(&self) -> u64 {
         let end = self.tail.borrow().start().unwrap_or(self.size.get());
         end - end % crate::env::BLOCK_ALIGN as u64
     }
 
     /// The end of the batches that its file has.
-    pub fn written_bytes(&self) -> u64 {
+    pub(crate) fn written_bytes(&self) -> u64 {
         self.tail.borrow().unwritten_from().unwrap_or(self.size.get())
     }
 }
@@ -338,7 +338,7 @@ pub(crate) enum Stage {
 }
 
 impl SwapFile {
-    pub fn path(self, dir: &Path) -> PathBuf {
+    pub(crate) fn path(self, dir: &Path) -> PathBuf {
         let suffix = match self.stage {
             Stage::Cleaned => "cleaned",
             Stage::Split => "split",
@@ -349,7 +349,7 @@ impl SwapFile {
     }
 
     /// Parses a file name of this kind.
-    pub fn parse(name: &str) -> Option<SwapFile> {
+    pub(crate) fn parse(name: &str) -> Option<SwapFile> {
         let (stem, suffix) = name.split_once('.')?;
         let stage = match suffix {
             "cleaned" => Stage::Cleaned,

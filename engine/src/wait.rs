@@ -126,7 +126,7 @@ pub(crate) struct GivenWaker(usize, usize);
 impl GivenWaker {
     /// Notes `waker`, and returns whether it is another one.
     #[inline]
-    pub fn replace(&mut self, waker: &Waker) -> bool {
+    pub(crate) fn replace(&mut self, waker: &Waker) -> bool {
         let (data, vtable) = (waker.data().addr(), std::ptr::from_ref(waker.vtable()).addr());
         let before = std::mem::replace(self, GivenWaker(data, vtable));
         (before.0, before.1) != (data, vtable)
@@ -261,12 +261,12 @@ thread_local! {
 }
 
 impl Claims {
-    pub fn is_any(&self) -> bool {
+    pub(crate) fn is_any(&self) -> bool {
         self.0.as_ref().is_some_and(|claims| Rc::strong_count(claims) > 1)
     }
 
     /// Adds the turns that `poll` asks for.
-    pub fn during<T>(&mut self, poll: impl FnOnce() -> T) -> T {
+    pub(crate) fn during<T>(&mut self, poll: impl FnOnce() -> T) -> T {
         let outer = CLAIMS.replace(self.0.take());
         let polled = poll();
         self.0 = CLAIMS.replace(outer);

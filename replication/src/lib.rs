@@ -30,6 +30,8 @@
 //! * [`partition`]: the driver that joins a role with a log. The one async file.
 //! * [`config`], [`mutant`].
 
+#![deny(unreachable_pub)]
+
 pub mod config;
 pub mod divergence;
 pub mod fetcher;

@@ -32,24 +32,23 @@ use crate::role::{Assignment, Change, PartitionEpoch, Replica};
 
 mod copies;
 mod durable;
-pub mod mirroring;
+pub(crate) mod mirroring;
 mod newcomers;
-pub mod notices;
+pub(crate) mod notices;
 mod prefetch;
-pub mod replicate;
-pub mod ticket;
+pub(crate) mod replicate;
+pub(crate) mod ticket;
 pub mod tiered;
-pub mod transactions;
+pub(crate) mod transactions;
 mod transfer;
 mod uncommitted;
-pub mod verifications;
+pub(crate) mod verifications;
 
 pub use mirroring::{CopyError, Mirroring};
 pub use notices::Notices;
 pub use replicate::{Accepted, FollowNews};
 pub use ticket::{Commit, Lost, Ticket};
 pub use transactions::{Isolation, Marker};
-#[doc(hidden)]
 pub use transfer::DetachedPartition;
 pub use verifications::{Guard, Verification};
 
@@ -412,7 +411,6 @@ impl<E: Env> Partition<E> {
     }
 
     /// Ends the waits of all tickets so far, as the end of the leadership would. The role stays.
-    #[doc(hidden)]
     pub fn abandon_tickets(&self) {
         let partition = &self.0;
         partition.latest.take().take();

@@ -218,7 +218,6 @@ impl Stream {
     }
 
     /// Its partitions.
-    #[doc(hidden)]
     pub fn ids(&self) -> impl Iterator<Item = TopicPartition> {
         self.cursors.keys().copied()
     }

@@ -111,12 +111,12 @@ pub(crate) struct Tokens {
 }
 
 impl Tokens {
-    pub fn new(settings: &BearerSettings) -> Tokens {
+    pub(crate) fn new(settings: &BearerSettings) -> Tokens {
         Tokens { settings: settings.clone(), cached: Mutex::default() }
     }
 
     /// The client's first message (RFC 7628 §3.1). It may wait for the provider.
-    pub fn message(&self, now: Instant) -> Result<String, String> {
+    pub(crate) fn message(&self, now: Instant) -> Result<String, String> {
         let mut cached = lock(&self.cached);
         let (token, until) = match cached.take().filter(|(_, until)| now < *until) {
             Some(fresh) => fresh,
@@ -134,7 +134,7 @@ impl Tokens {
     }
 
     /// Drops a token that a server has refused.
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         *lock(&self.cached) = None;
     }
 }

@@ -161,7 +161,6 @@ impl Security {
     }
 
     /// By listener, when the first of the node's own certificates that are in use there expires, in seconds since 1970.
-    #[doc(hidden)]
     pub fn expiries(&self) -> BTreeMap<String, i64> {
         let servers = self.acceptors.values().flat_map(|it| &it.tls).filter_map(Watched::expiry);
         let clients = self.to_brokers.tls.iter().chain(&self.to_controllers.tls);

@@ -32,7 +32,7 @@ const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// A `file:`, `http:` or `https:` address, and the way to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     pub url: String,
     /// As in Kafka, it comes from the options of the login module.
     tls: TlsSettings,
@@ -50,7 +50,7 @@ struct JavaProxy {
 
 impl Endpoint {
     /// Reads the address in `setting`, if there is one.
-    pub fn parse(
+    pub(crate) fn parse(
         scope: &Scope<'_>,
         setting: &str,
         jaas: &Entry,
@@ -79,19 +79,19 @@ impl Endpoint {
     }
 
     /// A proxy is none of them: only the process's own options and variables name one.
-    pub fn resources(&self) -> impl Iterator<Item = Resource<'_>> {
+    pub(crate) fn resources(&self) -> impl Iterator<Item = Resource<'_>> {
         let Endpoint { url, tls, proxy: _ } = self;
         tls.resources().chain([Resource::Url(url)])
     }
 
     /// The path of a `file:` address.
-    pub fn file(&self) -> Option<&Path> {
+    pub(crate) fn file(&self) -> Option<&Path> {
         let path = self.url.strip_prefix("file:")?;
         Some(path.strip_prefix("//").unwrap_or(path).as_ref())
     }
 
     /// Reads the file, or fetches the address.
-    pub fn get(&self) -> Result<Bytes, String> {
+    pub(crate) fn get(&self) -> Result<Bytes, String> {
         match self.file() {
             Some(path) => read_file(path),
             None => body(self.agent()?.get(&self.url).call()),
@@ -99,7 +99,7 @@ impl Endpoint {
     }
 
     /// Posts a form, and returns the response.
-    pub fn post(&self, authorization: &str, form: &[(&str, &str)]) -> Result<Bytes, String> {
+    pub(crate) fn post(&self, authorization: &str, form: &[(&str, &str)]) -> Result<Bytes, String> {
         let request = self.agent()?.post(&self.url).header("Authorization", authorization);
         body(request.send_form(form.iter().copied()))
     }

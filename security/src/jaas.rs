@@ -16,7 +16,7 @@ const FILE_FORM: &str = "write KafkaServer { PlainLoginModule required name=\"va
 const KERBEROS: &str = "Krb5LoginModule";
 
 /// A login module with its options.
-pub struct Module {
+pub(crate) struct Module {
     /// Without its package; `None` if it is none that Kafka's mechanisms use.
     class: Option<&'static str>,
     pub options: Properties,
@@ -24,7 +24,7 @@ pub struct Module {
 
 impl Module {
     /// The text that [`parse`] reads as this module.
-    pub fn text(&self) -> Secret {
+    pub(crate) fn text(&self) -> Secret {
         let quote = |word: &str| word.replace('\\', "\\\\").replace('"', "\\\"");
         let mut text = Secret::from(format!("{} required", self.class.unwrap_or_default()));
         for (name, value) in &self.options {
@@ -36,7 +36,7 @@ impl Module {
 }
 
 /// The options that count for one mechanism, and where they came from.
-pub struct Entry {
+pub(crate) struct Entry {
     pub options: Properties,
     /// Whether they are those of a `Krb5LoginModule`.
     pub is_kerberos: bool,
@@ -48,7 +48,7 @@ impl Entry {
     /// As in Kafka, a listener takes a setting with its prefix, then the file's `LISTENER.KafkaServer`,
     /// then its `KafkaServer`; a client takes the setting, then `KafkaClient`. A node's setting without a
     /// prefix, which Kafka ignores, comes last. `scope` is that of the mechanism.
-    pub fn find(scope: &Scope<'_>, mechanism: Mechanism) -> Result<Entry, Wrong> {
+    pub(crate) fn find(scope: &Scope<'_>, mechanism: Mechanism) -> Result<Entry, Wrong> {
         let key = scope.wrong(JAAS, "").key;
         let is_first = scope.listener.is_none() || key.starts_with("listener.name.");
         if !(is_first && scope.text(JAAS).is_some())
@@ -105,22 +105,22 @@ impl Entry {
     }
 
     /// The value of an option.
-    pub fn text(&self, name: &str) -> Option<&str> {
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(Secret::expose_text)
     }
 
     /// Whether an option is `true`.
-    pub fn is_on(&self, name: &str) -> bool {
+    pub(crate) fn is_on(&self, name: &str) -> bool {
         self.text(name).is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 
-    pub fn wrong(&self, why: impl AsRef<str>) -> Wrong {
+    pub(crate) fn wrong(&self, why: impl AsRef<str>) -> Wrong {
         Wrong { key: self.key.clone(), why: format!("{}{}", self.place, why.as_ref()) }
     }
 }
 
 /// The path of the JAAS file, if one is named.
-pub fn file<'a>(scope: &Scope<'a>) -> Option<&'a str> {
+pub(crate) fn file<'a>(scope: &Scope<'a>) -> Option<&'a str> {
     let path = scope.text(JAAS_FILE).or(java_options::property(scope.all, JAAS_FILE))?;
     // Java also takes a URL, and a second `=` that means "only this file".
     let path = path.trim_start_matches('=');
@@ -158,14 +158,14 @@ fn expand(value: &Secret, all: &Properties) -> Result<Secret, &'static str> {
 }
 
 /// The one login module of `sasl.jaas.config`.
-pub fn parse(text: &str) -> Result<Module, String> {
+pub(crate) fn parse(text: &str) -> Result<Module, String> {
     let mut reader = Reader { rest: text, delimiters: "=;" };
     let module = reader.module().filter(|_| reader.is_at_end()).ok_or(FORM)?;
     if module.class.is_none() { Err(UNKNOWN_MODULE.into()) } else { Ok(module) }
 }
 
 /// The sections of a file, with their names.
-pub fn parse_file(text: &str) -> Result<Vec<(String, Vec<Module>)>, String> {
+pub(crate) fn parse_file(text: &str) -> Result<Vec<(String, Vec<Module>)>, String> {
     let mut reader = Reader { rest: text, delimiters: "=;{}" };
     let mut sections: Vec<(String, Vec<Module>)> = Vec::new();
     while !reader.is_at_end() {

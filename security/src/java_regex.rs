@@ -31,7 +31,7 @@ const VERTICAL_SPACE: &str = r"\n-\r\x{85}\x{2028}\x{2029}";
 
 /// A compiled expression.
 #[derive(Debug)]
-pub struct Pattern {
+pub(crate) struct Pattern {
     anywhere: Regex,
     whole: Regex,
 }
@@ -45,27 +45,27 @@ enum Piece {
 
 /// A pattern with the text that replaces its matches.
 #[derive(Debug)]
-pub struct Substitution {
+pub(crate) struct Substitution {
     pub pattern: Pattern,
     replacement: Vec<Piece>,
 }
 
 impl Pattern {
-    pub fn new(java: &str) -> Result<Pattern, String> {
+    pub(crate) fn new(java: &str) -> Result<Pattern, String> {
         let compile = |text: &str| Regex::new(text).map_err(|why| format!("`{java}`: {why}"));
         let text = translate(java);
         Ok(Pattern { anywhere: compile(&text)?, whole: compile(&format!(r"\A(?:{text})\z"))? })
     }
 
     /// Whether it matches the whole text. An error means that it backtracked too long.
-    pub fn matches(&self, text: &str) -> Result<bool, String> {
+    pub(crate) fn matches(&self, text: &str) -> Result<bool, String> {
         self.whole.is_match(text).map_err(|why| why.to_string())
     }
 }
 
 impl Substitution {
     /// As in Kafka's rules for certificates, the number of a group that does not exist stays as it is.
-    pub fn new(pattern: &str, mut java: &str) -> Result<Substitution, String> {
+    pub(crate) fn new(pattern: &str, mut java: &str) -> Result<Substitution, String> {
         let pattern = Pattern::new(pattern)?;
         let mut replacement = Vec::new();
         while let Some(c) = take_char(&mut java) {
@@ -81,7 +81,7 @@ impl Substitution {
     }
 
     /// Replaces the first `count` matches. As in Java, an empty match may directly follow another match.
-    pub fn replace(&self, text: &str, count: usize) -> Result<String, String> {
+    pub(crate) fn replace(&self, text: &str, count: usize) -> Result<String, String> {
         let mut replaced = String::new();
         let mut copied = 0;
         let mut from = 0;
@@ -136,7 +136,7 @@ fn literal(c: char) -> String {
 }
 
 /// The same expression in the dialect of fancy-regex.
-pub fn translate(mut java: &str) -> String {
+pub(crate) fn translate(mut java: &str) -> String {
     let mut translated = String::new();
     let mut class_depth = 0usize;
     let mut is_unicode = false;

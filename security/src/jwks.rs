@@ -16,11 +16,11 @@ use crate::p521;
 use crate::sasl::quoted;
 
 /// Time from a fetch to an early one: after a failure, or for an unknown key.
-pub const RETRY_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// Most keys that are tried on one token. Only a token without `kid` fits several.
-pub const TRIED_KEYS_MAX: usize = 4;
+pub(crate) const TRIED_KEYS_MAX: usize = 4;
 
-pub struct KeySet {
+pub(crate) struct KeySet {
     settings: OauthSettings,
     keys: Mutex<Arc<[Value]>>,
     /// The time of the last fetch, and whether it failed.
@@ -29,17 +29,17 @@ pub struct KeySet {
 }
 
 impl KeySet {
-    pub fn new(settings: &OauthSettings, keys: Arc<[Value]>) -> KeySet {
+    pub(crate) fn new(settings: &OauthSettings, keys: Arc<[Value]>) -> KeySet {
         let last = (Instant::now(), false).into();
         KeySet { settings: settings.clone(), keys: keys.into(), last, missed: false.into() }
     }
 
-    pub fn load(settings: &OauthSettings) -> Result<KeySet, String> {
+    pub(crate) fn load(settings: &OauthSettings) -> Result<KeySet, String> {
         Ok(KeySet::new(settings, fetch(settings)?))
     }
 
     /// Fetches the keys again if that is due. A good file is always due.
-    pub fn refresh(&self, now: Instant) {
+    pub(crate) fn refresh(&self, now: Instant) {
         let (at, has_failed) = *lock(&self.last);
         let is_due = now - at >= self.settings.refresh
             || now - at >= RETRY_AFTER && (has_failed || self.missed.load(Relaxed))
@@ -55,7 +55,7 @@ impl KeySet {
         }
     }
 
-    pub fn verify(
+    pub(crate) fn verify(
         &self,
         algorithm: &str,
         id: Option<&str>,
@@ -107,7 +107,7 @@ fn verify(key: &Value, algorithm: &str, signed: &[u8], signature: &[u8]) -> Opti
 }
 
 /// The keys of a JWKS. An empty list is valid: it revokes all keys.
-pub fn parse(json: &[u8]) -> Result<Arc<[Value]>, String> {
+pub(crate) fn parse(json: &[u8]) -> Result<Arc<[Value]>, String> {
     let set: Value =
         serde_json::from_slice(json).map_err(|why| format!("it is not JSON: {why}"))?;
     Ok(set["keys"].as_array().ok_or("it has no list `keys`")?[..].into())

@@ -99,7 +99,7 @@ pub(crate) struct Acceptor {
 
 impl Acceptor {
     /// Checks that the keytab has the principal's key.
-    pub fn load(settings: &KerberosSettings) -> Result<Acceptor, String> {
+    pub(crate) fn load(settings: &KerberosSettings) -> Result<Acceptor, String> {
         let acceptor = Acceptor {
             settings: settings.clone(),
             rules: names::Rules::parse(&settings.rules)?,
@@ -125,11 +125,11 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub fn new(acceptor: Arc<Acceptor>) -> Server {
+    pub(crate) fn new(acceptor: Arc<Acceptor>) -> Server {
         Server { acceptor, context: Context::new(), client: None, has_offered: false }
     }
 
-    pub fn step(&mut self, token: &[u8]) -> Result<Step, String> {
+    pub(crate) fn step(&mut self, token: &[u8]) -> Result<Step, String> {
         match &self.client {
             None => {
                 let reply;
@@ -164,7 +164,7 @@ pub(crate) struct Initiator {
 }
 
 impl Initiator {
-    pub fn load(settings: &KerberosSettings) -> Result<Initiator, String> {
+    pub(crate) fn load(settings: &KerberosSettings) -> Result<Initiator, String> {
         gss::default_realm()?;
         if let Some(path) = &settings.keytab {
             std::fs::File::open(path)
@@ -193,12 +193,12 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub fn new(initiator: Arc<Initiator>, host: &str) -> Client {
+    pub(crate) fn new(initiator: Arc<Initiator>, host: &str) -> Client {
         Client { initiator, host: host.into(), context: Context::new(), is_established: false }
     }
 
     /// The answer to a challenge, and whether it is the last one.
-    pub fn step(&mut self, challenge: &[u8]) -> Result<(Vec<u8>, bool), String> {
+    pub(crate) fn step(&mut self, challenge: &[u8]) -> Result<(Vec<u8>, bool), String> {
         if !self.is_established {
             let token;
             (token, self.is_established) =

@@ -16,18 +16,18 @@ use crate::certificate::Certificate;
 use crate::{Secret, p521};
 
 mod jks;
-pub mod pbe;
+pub(crate) mod pbe;
 mod pfx;
 
 /// Longest key store, trust store, JAAS file or JWKS, in bytes.
-pub const FILE_BYTES_MAX: usize = 4 << 20;
+pub(crate) const FILE_BYTES_MAX: usize = 4 << 20;
 
 const WRONG_STORE_PASSWORD: &str = "the password is wrong, or the file is damaged";
 
 /// Bytes that are cleared when they are dropped.
-pub type Bytes = Zeroizing<Vec<u8>>;
+pub(crate) type Bytes = Zeroizing<Vec<u8>>;
 
-pub fn read_file(path: &Path) -> Result<Bytes, String> {
+pub(crate) fn read_file(path: &Path) -> Result<Bytes, String> {
     let read = std::fs::File::open(path).and_then(|file| {
         // A vector that grows leaves copies of the key behind.
         let len = (file.metadata()?.len() as usize).min(FILE_BYTES_MAX);
@@ -45,7 +45,7 @@ fn damaged(why: der::Error) -> String {
 
 /// The content of a store.
 #[derive(Default)]
-pub struct Store {
+pub(crate) struct Store {
     /// Each key, and whether it is encrypted.
     keys: Vec<(Bytes, bool)>,
     /// Each certificate, and whether it is an entry of its own rather than a link in a key's chain.
@@ -54,7 +54,7 @@ pub struct Store {
 
 impl Store {
     /// Reads a store. Without a password its integrity is not checked, as in Java.
-    pub fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, String> {
+    pub(crate) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, String> {
         const SEQUENCE: u8 = 0x30;
         let store = match bytes {
             [0xfe, 0xed, 0xfe, 0xed, ..] => jks::read(bytes, password)?,
@@ -73,13 +73,13 @@ impl Store {
     }
 
     /// A trust store with these certificates.
-    pub fn of_trusted(certificates: Vec<CertificateDer<'static>>) -> Store {
+    pub(crate) fn of_trusted(certificates: Vec<CertificateDer<'static>>) -> Store {
         let certificates = certificates.into_iter().map(|der| (der, true)).collect();
         Store { keys: Vec::new(), certificates }
     }
 
     /// Its keys and certificates in their order, as PEM that [`Store::parse`] reads. An encrypted key stays so.
-    pub fn to_pem(&self) -> Secret {
+    pub(crate) fn to_pem(&self) -> Secret {
         let keys = self.keys.iter().map(|(der, is_encrypted)| {
             (if *is_encrypted { "ENCRYPTED PRIVATE KEY" } else { "PRIVATE KEY" }, &der[..])
         });
@@ -94,13 +94,13 @@ impl Store {
     }
 
     /// The certificates to trust. As in Java, the chain of a key does not count.
-    pub fn trusted(self) -> Vec<CertificateDer<'static>> {
+    pub(crate) fn trusted(self) -> Vec<CertificateDer<'static>> {
         let all = self.certificates.into_iter();
         all.filter(|(_, is_entry)| *is_entry || self.keys.is_empty()).map(|(der, _)| der).collect()
     }
 
     /// The one key, with its certificate and that one's chain.
-    pub fn identity(self, password: &str) -> Result<CertifiedKey, String> {
+    pub(crate) fn identity(self, password: &str) -> Result<CertifiedKey, String> {
         let [(key, is_encrypted)] = &self.keys[..] else {
             return Err(format!("it holds {} private keys, and must hold one", self.keys.len()));
         };

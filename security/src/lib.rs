@@ -12,13 +12,15 @@
 //! The cryptography is that of rustls and ring. Two libraries of the system are loaded on demand: OpenSSL's
 //! for the certificates that rustls does not support, and MIT's for Kerberos.
 
+#![deny(unreachable_pub)]
+
 use std::fmt;
 
 pub use {rustls, ureq, zeroize};
 
 pub mod allowlist;
-pub mod bearer;
-pub mod certificate;
+mod bearer;
+mod certificate;
 mod endpoints;
 pub mod fuzz;
 mod http;
@@ -27,11 +29,11 @@ mod jaas;
 pub mod java_options;
 mod java_regex;
 mod jwks;
-pub mod kerberos;
+mod kerberos;
 mod keystore;
 mod libcrypto;
 mod mapping;
-pub mod oauth;
+mod oauth;
 mod p521;
 pub mod sasl;
 pub mod scram;

@@ -125,17 +125,17 @@ impl Drop for Owned {
 
 /// The side of a connection that a certificate is for. The values are OpenSSL's `X509_PURPOSE_SSL_*`.
 #[derive(Clone, Copy)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     Client = 1,
     Server = 2,
 }
 
 /// Trusted authorities. The system's own are not among them.
 #[derive(Debug)]
-pub struct Authorities(Owned);
+pub(crate) struct Authorities(Owned);
 
 impl Authorities {
-    pub fn new(certificates: &[CertificateDer<'_>]) -> Result<Authorities, String> {
+    pub(crate) fn new(certificates: &[CertificateDer<'_>]) -> Result<Authorities, String> {
         let library = library()?;
         let store = Owned::new(library.X509_STORE_new, library.X509_STORE_free)?;
         for certificate in certificates.iter().flat_map(|der| Owned::certificate(library, der)) {
@@ -146,7 +146,7 @@ impl Authorities {
     }
 
     /// Checks that `own` is valid now, and that an authority vouches for it, perhaps through `chain`.
-    pub fn verify(
+    pub(crate) fn verify(
         &self,
         own: &[u8],
         chain: &[CertificateDer<'_>],
@@ -182,7 +182,7 @@ impl Authorities {
 }
 
 /// Whether a certificate names the host in its subjectAltName. Without a DNS name there, its CN counts as one.
-pub fn names_host(certificate: &[u8], host: &ServerName<'_>) -> Result<bool, String> {
+pub(crate) fn names_host(certificate: &[u8], host: &ServerName<'_>) -> Result<bool, String> {
     let library = library()?;
     let certificate = Owned::certificate(library, certificate)?;
     // SAFETY: the address has this length.
@@ -204,7 +204,7 @@ pub fn names_host(certificate: &[u8], host: &ServerName<'_>) -> Result<bool, Str
 }
 
 /// Whether a signature is good. `public_key` is a SubjectPublicKeyInfo; `hash` is a name like `SHA512`.
-pub fn verify(
+pub(crate) fn verify(
     public_key: &[u8],
     hash: &CStr,
     message: &[u8],
@@ -230,11 +230,11 @@ pub fn verify(
 
 /// A private key.
 #[derive(Debug)]
-pub struct PrivateKey(Owned);
+pub(crate) struct PrivateKey(Owned);
 
 impl PrivateKey {
     /// Reads a key in PKCS8 or in its algorithm's own form, if it belongs to the certificate.
-    pub fn of_certificate(key: &[u8], certificate: &[u8]) -> Option<PrivateKey> {
+    pub(crate) fn of_certificate(key: &[u8], certificate: &[u8]) -> Option<PrivateKey> {
         let library = library().ok()?;
         let certificate = Owned::certificate(library, certificate).ok()?;
         let key = Owned::parse(key, library.d2i_AutoPrivateKey, library.EVP_PKEY_free).ok()?;
@@ -243,7 +243,7 @@ impl PrivateKey {
         belongs.then_some(PrivateKey(key))
     }
 
-    pub fn sign(&self, hash: &CStr, message: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn sign(&self, hash: &CStr, message: &[u8]) -> Result<Vec<u8>, String> {
         let library = library()?;
         let context = Owned::new(library.EVP_MD_CTX_new, library.EVP_MD_CTX_free)?;
         let mut len = 0;

@@ -4,7 +4,7 @@ use crate::java_regex::Substitution;
 
 /// The rules, in their order; `None` is `DEFAULT`.
 #[derive(Debug, Default)]
-pub struct Rules(Vec<Option<Rule>>);
+pub(crate) struct Rules(Vec<Option<Rule>>);
 
 #[derive(Debug)]
 struct Rule {
@@ -14,7 +14,7 @@ struct Rule {
 }
 
 impl Rules {
-    pub fn parse(mut text: &str) -> Result<Rules, String> {
+    pub(crate) fn parse(mut text: &str) -> Result<Rules, String> {
         let mut rules = Vec::new();
         while !text.trim().is_empty() {
             let wrong = format!("`{text}` is not DEFAULT or RULE:pattern/replacement/[L or U]");
@@ -39,7 +39,7 @@ impl Rules {
     }
 
     /// The user's name by the first rule that applies.
-    pub fn apply(&self, subject: &str) -> Result<String, String> {
+    pub(crate) fn apply(&self, subject: &str) -> Result<String, String> {
         for rule in &self.0 {
             let Some(Rule { substitution, case }) = rule else { return Ok(subject.into()) };
             if substitution.pattern.matches(subject)? {
@@ -51,7 +51,7 @@ impl Rules {
 }
 
 /// The meaning of the flag at the end of a rule.
-pub fn change_case(flag: &str) -> Option<fn(&str) -> String> {
+pub(crate) fn change_case(flag: &str) -> Option<fn(&str) -> String> {
     match flag {
         "" => Some(str::to_owned),
         "L" => Some(str::to_lowercase),

@@ -111,12 +111,12 @@ pub(crate) struct Validator {
 }
 
 impl Validator {
-    pub fn load(settings: &OauthSettings) -> Result<Validator, String> {
+    pub(crate) fn load(settings: &OauthSettings) -> Result<Validator, String> {
         Ok(Validator { settings: settings.clone(), keys: KeySet::load(settings)? })
     }
 
     /// Checks the client's first message. Its extensions (KIP-342) are ignored.
-    pub fn admit(&self, message: &str, now_ms: i64) -> Result<Step, Failure> {
+    pub(crate) fn admit(&self, message: &str, now_ms: i64) -> Result<Step, Failure> {
         let failure = |status: &str, why: &str| Failure {
             for_client: format!("{{\"status\":\"{status}\"}}"),
             for_log: format!("OAUTHBEARER: {why}"),

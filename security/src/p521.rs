@@ -35,7 +35,7 @@ static P521_SHA256: Ecdsa = Ecdsa { curve: ECDSA_P521, signature: ECDSA_SHA256, 
 static P521_SHA384: Ecdsa = Ecdsa { curve: ECDSA_P521, signature: ECDSA_SHA384, hash: c"SHA384" };
 
 /// The algorithms of ring, followed by these, so that a peer chooses one of these only if it has to.
-pub static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
+pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     #[allow(deprecated, reason = "ring lacks post-quantum key exchange; aws-lc is slow to compile")]
     let of_ring = ring::default_provider().signature_verification_algorithms;
     let mut mapping = Vec::new();
@@ -82,7 +82,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
 }
 
 /// Whether a token's ES512 signature is good (RFC 7518 §3.4): two numbers of 66 bytes.
-pub fn verify_es512(point: &[u8], signed: &[u8], signature: &[u8]) -> bool {
+pub(crate) fn verify_es512(point: &[u8], signed: &[u8], signature: &[u8]) -> bool {
     let ([r, s], []) = signature.as_chunks::<66>() else { return false };
     let encoded = || vec![UintRef::new(r)?, UintRef::new(s)?].to_der();
     encoded().is_ok_and(|der| WITH_SHA512[0].verify_signature(point, signed, &der).is_ok())
@@ -92,7 +92,7 @@ pub fn verify_es512(point: &[u8], signed: &[u8], signature: &[u8]) -> bool {
 struct Key(Arc<PrivateKey>);
 
 /// The key, if it belongs to the certificate, whose curve is P-521.
-pub fn signing_key(key: &[u8], certificate: &[u8]) -> Option<Arc<dyn SigningKey>> {
+pub(crate) fn signing_key(key: &[u8], certificate: &[u8]) -> Option<Arc<dyn SigningKey>> {
     Some(Arc::new(Key(PrivateKey::of_certificate(key, certificate)?.into())))
 }
 

@@ -104,7 +104,7 @@ pub(crate) enum Method {
 }
 
 impl Method {
-    pub fn plain(users: &Properties) -> Method {
+    pub(crate) fn plain(users: &Properties) -> Method {
         let digests =
             users.iter().map(|(name, password)| (name.clone(), sha256(password.expose())));
         Method::Plain(Arc::new(digests.collect()))

@@ -145,7 +145,7 @@ fn credential_of(hash: Hash, name: &str, password: &[u8]) -> Credential {
 }
 
 impl Realm {
-    pub fn new(hash: Hash, passwords: &Properties, has_tokens: bool) -> Realm {
+    pub(crate) fn new(hash: Hash, passwords: &Properties, has_tokens: bool) -> Realm {
         let users = passwords
             .iter()
             .map(|(name, password)| (name.clone(), credential_of(hash, name, password.expose())));
@@ -153,7 +153,7 @@ impl Realm {
     }
 
     /// Also lets in the login with which this node reaches other nodes, if that is for this mechanism.
-    pub fn admitting(self, login: Option<&Login>) -> Realm {
+    pub(crate) fn admitting(self, login: Option<&Login>) -> Realm {
         let login = login.filter(|it| it.mechanism == Mechanism::Scram(self.hash) && !it.by_token);
         let own = login
             .map(|it| (it.user.clone(), credential_of(self.hash, &it.user, it.password.expose())));
@@ -182,7 +182,7 @@ impl Realm {
     }
 
     /// Answers client-first-message.
-    pub fn challenge(
+    pub(crate) fn challenge(
         self: Arc<Self>,
         first: &str,
         stored: &dyn Credentials,
@@ -228,7 +228,7 @@ pub(crate) struct Challenged {
 
 impl Challenged {
     /// Answers client-final-message. The credential is looked up anew, as it may have been deleted.
-    pub fn verify(
+    pub(crate) fn verify(
         self,
         last: &str,
         stored: &dyn Credentials,

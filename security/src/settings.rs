@@ -259,7 +259,7 @@ pub(crate) struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    pub fn of(all: &'a Properties, listener: Option<&str>) -> Scope<'a> {
+    pub(crate) fn of(all: &'a Properties, listener: Option<&str>) -> Scope<'a> {
         let prefixes = vec![String::new()];
         let top = Scope { all, listener: listener.map(str::to_ascii_lowercase), prefixes };
         listener.map(|name| top.under(&format!("listener.name.{name}"))).unwrap_or(top)
@@ -278,19 +278,19 @@ impl<'a> Scope<'a> {
     }
 
     /// The key that counts, and its value, even an empty one.
-    pub fn find(&self, name: &str) -> Option<(&'a String, &'a Secret)> {
+    pub(crate) fn find(&self, name: &str) -> Option<(&'a String, &'a Secret)> {
         self.prefixes.iter().find_map(|prefix| self.all.get_key_value(&format!("{prefix}{name}")))
     }
 
-    pub fn text(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn text(&self, name: &str) -> Option<&'a str> {
         Some(self.find(name)?.1.expose_text().trim()).filter(|text| !text.is_empty())
     }
 
-    pub fn wrong(&self, name: &str, why: impl Into<String>) -> Wrong {
+    pub(crate) fn wrong(&self, name: &str, why: impl Into<String>) -> Wrong {
         Wrong { key: self.find(name).map_or(name, |(key, _)| key).into(), why: why.into() }
     }
 
-    pub fn parse<T>(
+    pub(crate) fn parse<T>(
         &self,
         name: &str,
         parse: impl FnOnce(&str) -> Result<T, String>,
@@ -298,11 +298,15 @@ impl<'a> Scope<'a> {
         self.text(name).map(parse).transpose().map_err(|why| self.wrong(name, why))
     }
 
-    pub fn number(&self, name: &str) -> Result<Option<u64>, Wrong> {
+    pub(crate) fn number(&self, name: &str) -> Result<Option<u64>, Wrong> {
         self.parse(name, |text| text.parse().map_err(|_| format!("`{text}` is not 0 or more")))
     }
 
-    pub fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, Wrong> {
+    pub(crate) fn choice<T: Copy>(
+        &self,
+        name: &str,
+        choices: &[(&str, T)],
+    ) -> Result<Option<T>, Wrong> {
         self.parse(name, |text| {
             let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
             let found = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));

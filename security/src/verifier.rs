@@ -77,7 +77,7 @@ pub(crate) struct Trusted {
 }
 
 impl Trusted {
-    pub fn new(all: Vec<CertificateDer<'static>>, provider: &CryptoProvider) -> Trusted {
+    pub(crate) fn new(all: Vec<CertificateDer<'static>>, provider: &CryptoProvider) -> Trusted {
         let mut signers = all.clone();
         signers.retain(|der| Certificate::parse(der).is_ok_and(|it| it.is_authority));
         let mut authorities = RootCertStore::empty();
@@ -255,7 +255,11 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    pub fn new(trusted: Trusted, provider: Arc<CryptoProvider>, is_required: bool) -> Clients {
+    pub(crate) fn new(
+        trusted: Trusted,
+        provider: Arc<CryptoProvider>,
+        is_required: bool,
+    ) -> Clients {
         let authorities = trusted.authorities.clone().into();
         let chains =
             WebPkiClientVerifier::builder_with_provider(authorities, provider).build().ok();

@@ -43,7 +43,6 @@ mod transfer;
 mod upload;
 
 pub use reads::Reading;
-#[doc(hidden)]
 pub use transfer::DetachedJob;
 
 use arrivals::Arrivals;

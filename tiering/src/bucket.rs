@@ -17,7 +17,6 @@ mod listing;
 mod refusal;
 mod s3;
 
-#[doc(hidden)]
 pub use credentials::{AccessKeys, CredentialsFile};
 pub use s3::S3Settings;
 
@@ -90,16 +89,12 @@ pub enum Cause {
     /// This broker's settings forbid changes to the bucket.
     ReadOnly,
     /// The server refuses a signature, because this machine's clock differs from its own.
-    #[doc(hidden)]
     WrongClock,
     /// An object is in a storage class that cannot be read at once.
-    #[doc(hidden)]
     Archived,
     /// The bucket has newer records of a partition than its cluster knows of.
-    #[doc(hidden)]
     Ahead,
     /// The offsets of groups are not saved.
-    #[doc(hidden)]
     OffsetsUnsaved,
 }
 
@@ -170,7 +165,6 @@ pub trait Bucket: fmt::Debug + Send + Sync {
     fn resize(&self, _readers: usize, _writers: usize) {}
 
     /// Waits before a request is repeated. Callers are on threads of any kind, and have no common timer.
-    #[doc(hidden)]
     fn pause(&self, _time: Duration) -> Wait<'static, ()> {
         Box::pin(async {})
     }

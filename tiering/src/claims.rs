@@ -28,11 +28,11 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
-    pub fn key(&self) -> String {
+    pub(crate) fn key(&self) -> String {
         format!("{}claim.{}.{}.{}", self.dir, self.origin, self.below.value(), self.reader)
     }
 
-    pub fn parse(key: &str) -> Option<Claim> {
+    pub(crate) fn parse(key: &str) -> Option<Claim> {
         let (dir, name) = key.rsplit_once('/')?;
         let mut parts = name.strip_prefix("claim.")?.split('.');
         let origin = TopicId::parse(parts.next()?)?;
@@ -49,17 +49,17 @@ pub(crate) struct Claimed {
 }
 
 impl Claimed {
-    pub fn of(topic: TopicId, claims: &[Claim]) -> Claimed {
+    pub(crate) fn of(topic: TopicId, claims: &[Claim]) -> Claimed {
         let below = claims.iter().filter(|it| it.origin == topic).map(|it| it.below).max();
         Claimed { below: below.unwrap_or(Offset::ZERO) }
     }
 
     /// Whether a restore could read an object with this key. It has copies of manifests and producers.
-    pub fn is_possible(key: &str) -> bool {
+    pub(crate) fn is_possible(key: &str) -> bool {
         key.ends_with(".log") || key.ends_with(".page")
     }
 
-    pub fn has(&self, key: &str) -> bool {
+    pub(crate) fn has(&self, key: &str) -> bool {
         Claimed::is_possible(key) && keys::tag(key).is_some_and(|tag| tag < self.below)
     }
 }

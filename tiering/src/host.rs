@@ -46,7 +46,6 @@ pub trait Host {
     /// The broker's present settings.
     fn settings(&self) -> Settings;
     /// The broker's present defaults for the settings of topics.
-    #[doc(hidden)]
     fn topic_defaults(&self) -> Rc<Overrides> {
         Rc::default()
     }

@@ -130,7 +130,6 @@ impl Keys {
     }
 
     /// The cluster's id, as its keys have it.
-    #[doc(hidden)]
     pub fn cluster(&self) -> &str {
         &self.cluster
     }

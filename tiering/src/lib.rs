@@ -26,13 +26,13 @@
 //!   ahead of its cluster. `cleanup`: the objects of topics that no cluster has any more, by the marks of `presence`.
 //! * [`claims`]: the objects that a restored topic reads, and that its origin therefore keeps.
 
+#![deny(unreachable_pub)]
+
 pub mod archive;
-pub mod block;
+mod block;
 pub mod bucket;
 pub mod claims;
-#[doc(hidden)]
 pub mod cleanup;
-#[doc(hidden)]
 pub mod divergence;
 mod format;
 pub mod host;
@@ -45,7 +45,6 @@ pub mod remote;
 pub mod restore;
 mod tasks;
 
-#[doc(hidden)]
 pub use tasks::try_all;
 
 /// A future that stays on its thread.

@@ -72,7 +72,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.blocks.iter().map(|block| block.bytes as usize).sum()
     }
 }

@@ -14,12 +14,12 @@ pub(crate) struct Retention {
 
 impl Retention {
     /// Whether a part goes whose newest record has this time, and behind which lie so many bytes.
-    pub fn takes(self, newest: Option<Timestamp>, newer_bytes: u64, now: Timestamp) -> bool {
+    pub(crate) fn takes(self, newest: Option<Timestamp>, newer_bytes: u64, now: Timestamp) -> bool {
         self.bytes.is_some_and(|most| newer_bytes >= most) || self.is_old(newest, now)
     }
 
     /// Whether it goes for its age alone.
-    pub fn is_old(self, newest: Option<Timestamp>, now: Timestamp) -> bool {
+    pub(crate) fn is_old(self, newest: Option<Timestamp>, now: Timestamp) -> bool {
         self.ms.zip(newest).is_some_and(|(most, at)| at.0 >= 0 && now.millis_since(at) > most)
     }
 }

@@ -40,12 +40,12 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub fn of(broker: &Broker) -> Run {
+    pub(crate) fn of(broker: &Broker) -> Run {
         Run { broker: broker.id, epoch: broker.epoch, incarnation: broker.incarnation }
     }
 
     /// The run that has put a mark. Releases up to 0.3.0 name none.
-    pub fn of_mark(key: &str) -> Option<Run> {
+    pub(crate) fn of_mark(key: &str) -> Option<Run> {
         let mut parts = key.rsplit('/').next()?.strip_suffix(".alive")?.split('-').skip(2);
         Some(Run {
             broker: BrokerId(parts.next()?.parse().ok()?),
@@ -55,7 +55,7 @@ impl Run {
     }
 
     /// Whether this run has neither registered in `image`, nor can have come before a run that has.
-    pub fn is_unknown_to(&self, image: &Image) -> bool {
+    pub(crate) fn is_unknown_to(&self, image: &Image) -> bool {
         match image.broker(self.broker) {
             Some(known) => known.incarnation != self.incarnation && known.epoch <= self.epoch,
             None => image.cluster().last_broker_epoch() < self.epoch,
@@ -63,12 +63,12 @@ impl Run {
     }
 
     /// The key of a notice that tells this run that it belongs to a copy.
-    pub fn notice(&self, keys: &Keys, until_ms: i64) -> String {
+    pub(crate) fn notice(&self, keys: &Keys, until_ms: i64) -> String {
         format!("{}{until_ms:020}{}", dir(keys), self.notice_suffix())
     }
 
     /// The end of the keys of such notices.
-    pub fn notice_suffix(&self) -> String {
+    pub(crate) fn notice_suffix(&self) -> String {
         format!("-{:032x}.copy", self.incarnation.0)
     }
 }

@@ -59,12 +59,13 @@ pub struct Remote {
 }
 
 /// Whether a broker may change its bucket.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// The broker has yet to learn the cluster's settings.
     Undecided,
+    /// It only reads.
     ReadOnly,
+    /// It also uploads and deletes.
     ReadWrite,
 }
 
@@ -97,7 +98,7 @@ pub(crate) struct Rate(AtomicU64);
 
 impl Rate {
     /// Charges `bytes`, and returns when they may go.
-    pub fn charge(&self, bytes: usize, per_second: u64, now: Instant) -> Instant {
+    pub(crate) fn charge(&self, bytes: usize, per_second: u64, now: Instant) -> Instant {
         let nanos = (bytes as u128 * 1_000_000_000 / u128::from(per_second.max(1))) as u64;
         let pay = |until: u64| Some(until.max(now.nanos()).saturating_add(nanos));
         let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay);
@@ -105,7 +106,7 @@ impl Rate {
     }
 
     /// The rate has changed, so a debt at the old one must not hold.
-    pub fn reset(&self) {
+    pub(crate) fn reset(&self) {
         self.0.store(0, Ordering::Relaxed);
     }
 }
@@ -137,12 +138,12 @@ impl Remote {
         self.bucket.as_deref()
     }
 
-    #[doc(hidden)]
+    /// Whether this broker may change the bucket.
     pub fn access(&self) -> Access {
         *self.access.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    #[doc(hidden)]
+    /// Allows or forbids changes of the bucket.
     pub fn set_access(&self, access: Access) {
         *self.access.lock().unwrap_or_else(PoisonError::into_inner) = access;
     }
@@ -232,7 +233,6 @@ impl Remote {
     }
 
     /// Says why the offsets of groups are not saved, or that they are.
-    #[doc(hidden)]
     pub fn set_offsets_fault(&self, why: Option<String>) {
         self.lock().of_offsets = why.map(|why| Fault::new(Cause::OffsetsUnsaved, why));
     }

@@ -79,7 +79,6 @@ impl Seal {
     }
 
     /// The overrides that give a topic the same settings in a cluster with these `defaults`.
-    #[doc(hidden)]
     pub fn overrides(&self, defaults: &Overrides) -> Overrides {
         let mut runs = self.settings.chunk_by(|a, b| a.0 < b.0);
         let own = runs.next().unwrap_or_default();
@@ -98,8 +97,7 @@ impl Seal {
     /// A seal from its stored form, and its entry.
     pub fn decode(bytes: &[u8]) -> Result<(Seal, Tier), String> {
         let seal: Seal = format::decode(MAGIC, bytes)?;
-        let mut none = Tier::default();
-        none.newest_ms = -1;
+        let none = Tier { newest_ms: -1, ..Default::default() };
         let tier = if seal.tier.is_empty() { none } else { Tier::decode(&seal.tier)? };
         Ok((seal, tier))
     }
@@ -213,7 +211,6 @@ pub async fn prepare(
 
 /// Seals a topic that a read-only cluster has just restored, because its leaders will not. Otherwise a clean-up by
 /// another cluster would take its objects. The topic's id is new, so no other cluster has these keys.
-#[doc(hidden)]
 pub async fn seal_read_only(
     remote: &Remote,
     (topic, seal): (TopicId, &Seal),

@@ -38,11 +38,11 @@ pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 const UNSIZED_BYTES_MAX: u64 = 33_000_000;
 /// Highest zstd level that a broker uses, whatever a topic asks for. Above it a megabyte costs up
 /// to two seconds, in which the shard does nothing else.
-pub const ZSTD_LEVEL_MAX: i32 = 9;
+pub(super) const ZSTD_LEVEL_MAX: i32 = 9;
 /// The same for gzip: at level 9, crafted records of two letters take forty seconds.
-pub const GZIP_LEVEL_MAX: u32 = 6;
+pub(super) const GZIP_LEVEL_MAX: u32 = 6;
 /// The same with lz4.
-pub const LZ4_LEVEL_MAX: u32 = 9;
+pub(super) const LZ4_LEVEL_MAX: u32 = 9;
 
 /// Decompresses as a [`Source`], never more than a window at a time, up to a cap.
 pub(super) struct Inflate<'a> {
@@ -69,7 +69,7 @@ enum Decoder<'a> {
 
 impl<'a> Inflate<'a> {
     /// Over the compressed `bytes`; `out_bytes_max` is the cap.
-    pub fn new(
+    pub(super) fn new(
         codec: Codec,
         bytes: &'a [u8],
         out_bytes_max: u64,
@@ -86,17 +86,17 @@ impl<'a> Inflate<'a> {
     }
 
     /// How many more bytes may come out: none where there were more than allowed.
-    pub fn left(&self) -> u64 {
+    pub(super) fn left(&self) -> u64 {
         self.left
     }
 
     /// Whether it has read past the first gzip member. librdkafka cannot, and stays at such a batch.
-    pub fn has_more_members(&self) -> bool {
+    pub(super) fn has_more_members(&self) -> bool {
         matches!(self.decoder, Decoder::MoreGzip(_))
     }
 
     /// Decompresses all that is left into `out`, which is emptied first.
-    pub fn read_all(&mut self, out: &mut Vec<u8>) -> Result<(), RecordFault> {
+    pub(super) fn read_all(&mut self, out: &mut Vec<u8>) -> Result<(), RecordFault> {
         out.clear();
         while self.from < self.to || self.fill()? {
             out.extend_from_slice(&self.window[self.from..self.to]);

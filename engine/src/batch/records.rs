@@ -159,24 +159,24 @@ pub(super) struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     /// From the beginning of `bytes`.
-    pub fn new(bytes: &'a [u8]) -> Cursor<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> Cursor<'a> {
         Cursor { bytes, position: 0 }
     }
 
     /// The remaining bytes.
-    pub fn rest(&self) -> &'a [u8] {
+    pub(super) fn rest(&self) -> &'a [u8] {
         &self.bytes[self.position..]
     }
 
     /// Takes `count` bytes without copying them.
-    pub fn take(&mut self, count: usize) -> Result<&'a [u8], RecordFault> {
+    pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], RecordFault> {
         let from = self.position;
         self.skip(count)?;
         Ok(&self.bytes[from..self.position])
     }
 
     /// Takes a key, value or header value; length -1 is null.
-    pub fn nullable(&mut self) -> Result<Option<&'a [u8]>, RecordFault> {
+    pub(super) fn nullable(&mut self) -> Result<Option<&'a [u8]>, RecordFault> {
         match self.varint()? {
             -1 => Ok(None),
             length @ 0.. => self.take(length as usize).map(Some),

@@ -21,7 +21,7 @@ thread_local! {
 pub(super) struct Window(Box<[u8]>);
 
 impl Window {
-    pub fn take() -> Window {
+    pub(super) fn take() -> Window {
         Window(WINDOW.take().unwrap_or_else(|| vec![0; WINDOW_BYTES].into()))
     }
 }
@@ -57,7 +57,7 @@ pub(super) struct ZstdReader<'a> {
 
 impl<'a> ZstdReader<'a> {
     /// `None` without memory.
-    pub fn new(bytes: &'a [u8]) -> Option<ZstdReader<'a>> {
+    pub(super) fn new(bytes: &'a [u8]) -> Option<ZstdReader<'a>> {
         let mut context = CONTEXT.take().or_else(DCtx::try_create)?;
         context.reset(ResetDirective::SessionOnly).ok()?;
         context.set_parameter(DParameter::WindowLogMax(ZSTD_WINDOW_LOG_MAX)).ok()?;

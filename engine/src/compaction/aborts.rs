@@ -12,7 +12,7 @@ const ENTRY_BYTES: usize = 192;
 /// The aborted transactions of a log: for each producer the offsets between which its records do
 /// not count, both exclusive and rising.
 #[derive(Debug, Clone, Default)]
-pub struct Aborts {
+pub(crate) struct Aborts {
     spans: BTreeMap<ProducerId, Vec<(Option<Offset>, Offset)>>,
     /// The last marker of each producer so far.
     last: BTreeMap<ProducerId, Offset>,
@@ -23,12 +23,12 @@ pub struct Aborts {
 
 impl Aborts {
     /// For the records `from` an offset on. It needs no marker below that.
-    pub fn since(from: Offset) -> Aborts {
+    pub(crate) fn since(from: Offset) -> Aborts {
         Aborts { from, ..Aborts::default() }
     }
 
     /// Notes a marker. They come in the order of their offsets.
-    pub fn note(&mut self, ended: &Ended) {
+    pub(crate) fn note(&mut self, ended: &Ended) {
         let after = self.last.insert(ended.producer, ended.at);
         if ended.at < self.from {
             return;
@@ -41,17 +41,17 @@ impl Aborts {
     }
 
     /// The estimated memory for the markers since its start, in bytes.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.entries * ENTRY_BYTES
     }
 
     /// The offset of a producer's last noted marker.
-    pub fn last_marker(&self, id: ProducerId) -> Option<Offset> {
+    pub(crate) fn last_marker(&self, id: ProducerId) -> Option<Offset> {
         self.last.get(&id).copied()
     }
 
     /// Whether a batch belongs to an aborted transaction.
-    pub fn hold(&self, batch: &Batch<'_>) -> bool {
+    pub(crate) fn hold(&self, batch: &Batch<'_>) -> bool {
         let attributes = batch.attributes();
         if !attributes.is_transactional()
             || attributes.is_control()

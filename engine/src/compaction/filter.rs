@@ -8,19 +8,19 @@ use super::aborts::Aborts;
 use super::map::{KeyMap, MapFull};
 use crate::batch::{Batch, HEADER_BYTES, Pruned, Record, RecordFault, Scratch, empty_of};
 use crate::ids::{LeaderEpoch, Offset, ProducerId};
-pub use crate::producers::LastWritten;
+pub(crate) use crate::producers::LastWritten;
 use crate::time::Timestamp;
 
 /// Why a batch stays although none of its records does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub(crate) struct Place {
     /// The batch is the last of its segment, whose end offset must not change.
     pub is_last: bool,
 }
 
 /// The filter's decision for a batch.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Fate<'s> {
+pub(crate) enum Fate<'s> {
     /// The batch stays unchanged.
     Whole,
     /// The batch is removed.
@@ -33,7 +33,7 @@ pub enum Fate<'s> {
 
 impl Fate<'_> {
     /// The same, with memory of its own.
-    pub fn into_owned(self) -> Fate<'static> {
+    pub(crate) fn into_owned(self) -> Fate<'static> {
         match self {
             Fate::Whole => Fate::Whole,
             Fate::Gone => Fate::Gone,
@@ -46,7 +46,7 @@ impl Fate<'_> {
 /// A round's filter. Batches are shown in the order of their offsets, from the first one of the
 /// log on.
 #[derive(Clone)]
-pub struct Filter {
+pub(crate) struct Filter {
     map: Arc<KeyMap>,
     aborts: Arc<Aborts>,
     now: Timestamp,
@@ -70,7 +70,7 @@ pub struct Filter {
 impl Filter {
     /// A filter that uses `map` and the log's `aborts`, at the wall time `now`. `producers` are
     /// those that the partition remembers.
-    pub fn new(
+    pub(crate) fn new(
         map: &Arc<KeyMap>,
         aborts: &Arc<Aborts>,
         now: Timestamp,
@@ -135,7 +135,7 @@ impl Filter {
     }
 
     /// The filter's decision for a batch.
-    pub fn decide<'s>(
+    pub(crate) fn decide<'s>(
         &mut self,
         batch: &Batch<'_>,
         place: Place,
@@ -231,7 +231,7 @@ fn stays_in(map: &KeyMap, record: &Record<'_>, due: bool) -> bool {
 
 /// Adds a batch's records from `from` on to the map, unless the batch was aborted. After
 /// [`MapFull`] the map covers everything up to the record that did not fit.
-pub fn learn(
+pub(crate) fn learn(
     map: &mut KeyMap,
     aborts: &Aborts,
     batch: &Batch<'_>,

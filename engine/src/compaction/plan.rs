@@ -11,7 +11,7 @@ const SPAN_MAX: u64 = i32::MAX as u64;
 
 /// A plan's view of a closed segment, one that has a successor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Extent {
+pub(crate) struct Extent {
     /// Its base offset.
     pub base: Offset,
     /// Base offset of its successor.
@@ -27,7 +27,7 @@ pub struct Extent {
 
 /// The dirty part of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Survey {
+pub(crate) struct Survey {
     /// First dirty offset.
     pub from: Offset,
     /// First offset that is not to be compacted now; the end of a segment, or `from`.
@@ -43,7 +43,7 @@ pub struct Survey {
 /// Looks at the finished segments, oldest first, of a log that was compacted up to `cleaned`.
 /// Nothing at or above `bound` is touched: the high watermark, or the last stable offset where
 /// that is lower (Kafka's `LogCleanerManager.cleanableOffsets`).
-pub fn survey(
+pub(crate) fn survey(
     segments: &[Extent],
     cleaned: Offset,
     bound: Offset,
@@ -76,7 +76,7 @@ pub fn survey(
 
 impl Survey {
     /// Whether enough of the log is dirty, or a record has been dirty for too long.
-    pub fn is_worth_it(&self, config: &LogConfig) -> bool {
+    pub(crate) fn is_worth_it(&self, config: &LogConfig) -> bool {
         let all = u128::from(self.clean_bytes) + u128::from(self.dirty_bytes);
         let dirty = u128::from(self.dirty_bytes) * 1_000_000;
         let ratio = all > 0 && dirty > all * u128::from(config.min_dirty_ppm);
@@ -86,7 +86,7 @@ impl Survey {
 
 /// The batches with tombstones that a round has kept for a later one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Expiring {
+pub(crate) struct Expiring {
     /// Their bytes.
     pub bytes: u64,
     /// The latest of their delete horizons.
@@ -95,11 +95,11 @@ pub struct Expiring {
 
 impl Expiring {
     /// No batch.
-    pub const NONE: Expiring = Expiring { bytes: 0, horizon: Timestamp::NONE };
+    pub(crate) const NONE: Expiring = Expiring { bytes: 0, horizon: Timestamp::NONE };
 
     /// Whether they have expired, and are enough to make a round worth it. Kafka waits for as many new
     /// bytes, so a log that nobody writes to keeps them for good.
-    pub fn is_worth_it(&self, survey: Survey, now: Timestamp, config: &LogConfig) -> bool {
+    pub(crate) fn is_worth_it(&self, survey: Survey, now: Timestamp, config: &LogConfig) -> bool {
         let expired = if self.horizon <= now { self.bytes.min(survey.clean_bytes) } else { 0 };
         let (clean_bytes, dirty_bytes) =
             (survey.clean_bytes - expired, survey.dirty_bytes + expired);
@@ -112,7 +112,7 @@ const GROUP_LEN_MAX: usize = 256;
 
 /// Groups the segments that begin below `to`, oldest first, by position. Each group is merged into
 /// one segment, and fits the size limit even if nothing is removed (`Cleaner.groupSegmentsBySize`).
-pub fn groups(segments: &[Extent], to: Offset, segment_bytes_max: u64) -> Vec<Range<usize>> {
+pub(crate) fn groups(segments: &[Extent], to: Offset, segment_bytes_max: u64) -> Vec<Range<usize>> {
     let mut groups: Vec<Range<usize>> = Vec::new();
     let mut bytes = 0;
     let touched = segments.iter().take_while(|segment| segment.base < to);

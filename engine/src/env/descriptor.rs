@@ -15,12 +15,12 @@ pub(super) struct Descriptor {
 }
 
 impl Descriptor {
-    pub fn new(file: File, threads: Arc<Pool>) -> Descriptor {
+    pub(super) fn new(file: File, threads: Arc<Pool>) -> Descriptor {
         Descriptor { file: Some(file), threads }
     }
 
     /// Closes it on the calling thread.
-    pub fn close(mut self) {
+    pub(super) fn close(mut self) {
         self.file = None;
     }
 }

@@ -33,7 +33,7 @@ unsafe impl Sync for Pages {}
 
 impl Pages {
     /// At least `len` bytes. Fails with ENOMEM instead of ending the process.
-    pub fn new(len: usize) -> io::Result<Pages> {
+    pub(crate) fn new(len: usize) -> io::Result<Pages> {
         let len = len.max(1).next_multiple_of(BLOCK_ALIGN);
         let start = match len < HUGE_PAGE_BYTES {
             // SAFETY: the size is not zero.
@@ -48,7 +48,7 @@ impl Pages {
     }
 
     /// Touches each page, so that its first use takes no page fault.
-    pub fn populate(&mut self) {
+    pub(crate) fn populate(&mut self) {
         for page in self.chunks_mut(BLOCK_ALIGN) {
             // SAFETY: it is a valid byte. A plain store of the value that it has may be left out.
             unsafe { page.as_mut_ptr().write_volatile(0) };
@@ -132,13 +132,13 @@ pub(super) struct SharedPages(Arc<Pages>);
 impl SharedPages {
     /// The range must be that of a slice.
     #[inline]
-    pub fn get(&self, range: Range<usize>) -> &[u8] {
+    pub(super) fn get(&self, range: Range<usize>) -> &[u8] {
         assert!(range.start <= range.end && range.end <= self.0.len);
         // SAFETY: the range lies inside, and slices are made only of bytes that no longer change.
         unsafe { std::slice::from_raw_parts(self.0.start.as_ptr().add(range.start), range.len()) }
     }
 
-    pub fn is_same(&self, other: &SharedPages) -> bool {
+    pub(super) fn is_same(&self, other: &SharedPages) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }
@@ -157,22 +157,22 @@ pub(crate) struct Arena {
 }
 
 impl Arena {
-    pub fn new(pages: Pages) -> Arena {
+    pub(crate) fn new(pages: Pages) -> Arena {
         Arena { pages: SharedPages(Arc::new(pages)), used: 0 }
     }
 
     /// Its size in bytes.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.pages.0.len
     }
 
     /// The bytes that are not handed out.
-    pub fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         self.size() - self.used
     }
 
     /// Takes `len` bytes, in whole blocks, for a buffer that begins `skip` bytes into them.
-    pub fn take(&mut self, skip: usize, len: usize) -> Buffer {
+    pub(crate) fn take(&mut self, skip: usize, len: usize) -> Buffer {
         assert!(skip <= len && len <= self.room() && len.is_multiple_of(BLOCK_ALIGN));
         let start = self.used + skip;
         self.used += len;
@@ -180,19 +180,19 @@ impl Arena {
     }
 
     /// All of its bytes. No buffer or slice of it may be left.
-    pub fn bytes_mut(&mut self) -> &mut [u8] {
+    pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {
         Arc::get_mut(&mut self.pages.0).expect("it is not shared")
     }
 
     /// Its first `len` bytes, without a copy. It hands out no buffer until it is reset.
-    pub fn slice(&mut self, len: usize) -> Slice {
+    pub(crate) fn slice(&mut self, len: usize) -> Slice {
         assert!(self.used == 0 && len <= self.size(), "no buffer can change them");
         self.used = self.size();
         Slice::of_pages(self.pages.clone(), 0..len)
     }
 
     /// Makes all of it available again, unless a buffer or a slice of it is left.
-    pub fn reset(&mut self) -> bool {
+    pub(crate) fn reset(&mut self) -> bool {
         let is_unused = Arc::get_mut(&mut self.pages.0).is_some();
         if is_unused {
             self.used = 0;
@@ -210,11 +210,11 @@ pub(crate) struct Buffer {
 
 impl Buffer {
     /// The bytes that still fit.
-    pub fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         self.end - self.filled.end
     }
 
-    pub fn extend(&mut self, bytes: &[u8]) {
+    pub(crate) fn extend(&mut self, bytes: &[u8]) {
         assert!(bytes.len() <= self.room(), "they fit");
         // SAFETY: the arena has given these bytes to this buffer alone, and no slice names them yet.
         unsafe {
@@ -225,7 +225,7 @@ impl Buffer {
     }
 
     /// The filled bytes at `range`, without a copy.
-    pub fn slice(&self, range: Range<usize>) -> Slice {
+    pub(crate) fn slice(&self, range: Range<usize>) -> Slice {
         assert!(range.start <= range.end && range.end <= self.filled.len(), "they are filled");
         let from = self.filled.start;
         Slice::of_pages(self.pages.clone(), from + range.start..from + range.end)

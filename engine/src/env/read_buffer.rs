@@ -47,23 +47,23 @@ pub(super) struct ReadBuffer {
 
 impl ReadBuffer {
     /// At least `len` bytes.
-    pub fn new(len: usize) -> io::Result<ReadBuffer> {
+    pub(super) fn new(len: usize) -> io::Result<ReadBuffer> {
         ReadBuffer::pooled(len).map_or_else(|| ReadBuffer::unpooled(len), Ok)
     }
 
     /// At least `len` bytes that no other read has used.
-    pub fn unpooled(len: usize) -> io::Result<ReadBuffer> {
+    pub(super) fn unpooled(len: usize) -> io::Result<ReadBuffer> {
         Ok(ReadBuffer { pages: Some(Pages::new(len)?), is_pooled: false })
     }
 
     /// At least `len` bytes from the pool, if that has room and the length suits huge pages.
-    pub fn pooled(len: usize) -> Option<ReadBuffer> {
+    pub(super) fn pooled(len: usize) -> Option<ReadBuffer> {
         let mut pool = (HUGE_PAGE_BYTES / 8..=POOLED_BYTES_MAX / 2).contains(&len).then(pool)?;
         let pages = pool.lend(len.next_multiple_of(HUGE_PAGE_BYTES))?;
         Some(ReadBuffer { pages: Some(pages), is_pooled: true })
     }
 
-    pub fn is_pooled(&self) -> bool {
+    pub(super) fn is_pooled(&self) -> bool {
         self.is_pooled
     }
 }

@@ -18,13 +18,13 @@ pub(super) struct RemoteWakes {
 }
 
 impl RemoteWakes {
-    pub fn new() -> io::Result<RemoteWakes> {
+    pub(super) fn new() -> io::Result<RemoteWakes> {
         let event = Arc::new(EventFd::from_flags(EfdFlags::EFD_CLOEXEC)?);
         Ok(RemoteWakes { wakers: SegQueue::new(), is_asleep: AtomicBool::new(false), event })
     }
 
     /// Has the shard's thread wake a task.
-    pub fn push(&self, waker: Waker) {
+    pub(super) fn push(&self, waker: Waker) {
         self.wakers.push(waker);
         // With the fence in `may_sleep`: the shard sees the waker, or this thread sees it asleep.
         fence(Ordering::SeqCst);
@@ -34,14 +34,14 @@ impl RemoteWakes {
     }
 
     /// Announces that the shard goes to sleep. False if a wake-up has come first.
-    pub fn may_sleep(&self) -> bool {
+    pub(super) fn may_sleep(&self) -> bool {
         self.is_asleep.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
         self.wakers.is_empty()
     }
 
     /// Wakes the tasks, on the shard's thread.
-    pub fn deliver(&self) {
+    pub(super) fn deliver(&self) {
         self.is_asleep.store(false, Ordering::Relaxed);
         std::iter::from_fn(|| self.wakers.pop()).for_each(Waker::wake);
     }

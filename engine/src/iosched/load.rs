@@ -35,7 +35,7 @@ pub(crate) enum Io {
 
 impl Io {
     /// Whether producers wait for it to make their batches durable.
-    pub fn is_sync(self) -> bool {
+    pub(crate) fn is_sync(self) -> bool {
         matches!(self, Io::Frame | Io::Flush)
     }
 }
@@ -66,7 +66,7 @@ pub(crate) struct Completion {
 
 impl Completion {
     /// That of a write of the whole blocks around `range`.
-    pub fn of_blocks(range: Range<u64>) -> Completion {
+    pub(crate) fn of_blocks(range: Range<u64>) -> Completion {
         let block = BLOCK_ALIGN as u64;
         let blocks = range.end.next_multiple_of(block) - range.start / block * block;
         let bytes = range.end - range.start;
@@ -123,18 +123,23 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub fn totals(&self) -> Totals {
+    pub(super) fn totals(&self) -> Totals {
         self.totals
     }
 
-    pub fn begin(&mut self, now: Instant) {
+    pub(super) fn begin(&mut self, now: Instant) {
         self.count_time(now);
         self.window_begun.get_or_insert(now);
         self.in_flight += 1;
     }
 
     /// Counts an operation that has lasted `during`. Returns the window if that ends with it.
-    pub fn end(&mut self, io: Io, during: Range<Instant>, done: Completion) -> Option<Window> {
+    pub(super) fn end(
+        &mut self,
+        io: Io,
+        during: Range<Instant>,
+        done: Completion,
+    ) -> Option<Window> {
         self.count_time(during.end);
         self.in_flight = self.in_flight.checked_sub(1).expect("an operation ends once");
         self.count_bytes(io, &done);
@@ -148,7 +153,7 @@ impl Load {
         self.close_window(during.end)
     }
 
-    pub fn count_time(&mut self, now: Instant) {
+    pub(super) fn count_time(&mut self, now: Instant) {
         if self.in_flight > 0 {
             self.window.busy += now.since(self.counted_until);
             self.totals.busy += now.since(self.counted_until);

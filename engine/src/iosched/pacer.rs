@@ -80,11 +80,11 @@ enum Stage {
 }
 
 impl Piece {
-    pub fn ticket(&self) -> u64 {
+    pub(super) fn ticket(&self) -> u64 {
         self.ticket
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 }
@@ -110,12 +110,12 @@ impl Default for Pacer {
 
 impl Pacer {
     /// Counts a sync, and returns whether it begins beside a piece.
-    pub fn begin_sync(&mut self) -> bool {
+    pub(super) fn begin_sync(&mut self) -> bool {
         self.syncs += 1;
         self.reading > 0
     }
 
-    pub fn end_sync(&mut self, during: Range<Instant>, was_beside_read: bool) {
+    pub(super) fn end_sync(&mut self, during: Range<Instant>, was_beside_read: bool) {
         self.syncs = self.syncs.checked_sub(1).expect("a sync ends once");
         // A lone sync announces no next one that reads could give way to.
         if self.synced_at.is_some_and(|before| during.start < before.after(SYNCING_FOR)) {
@@ -145,12 +145,12 @@ impl Pacer {
         self.depth < 2.0
     }
 
-    pub fn has_syncs(&self) -> bool {
+    pub(super) fn has_syncs(&self) -> bool {
         self.syncs > 0
     }
 
     /// Until then long reads have to give way.
-    pub fn syncing_until(&self) -> Instant {
+    pub(super) fn syncing_until(&self) -> Instant {
         self.syncing_until
     }
 
@@ -160,12 +160,12 @@ impl Pacer {
     }
 
     /// Whether it is fast, or its speed has to be probed. Reads through the page cache do not tell that speed.
-    pub fn may_be_fast(&self, now: Instant) -> bool {
+    pub(super) fn may_be_fast(&self, now: Instant) -> bool {
         now >= self.probes_from || self.is_fast()
     }
 
     /// Counts the speed of a read that has reached the device.
-    pub fn on_read(&mut self, bytes: u64, during: Range<Instant>) {
+    pub(super) fn on_read(&mut self, bytes: u64, during: Range<Instant>) {
         // The time of a shorter one is mostly the device's latency.
         if bytes < PIECE_BYTES_MIN {
             return;
@@ -179,12 +179,12 @@ impl Pacer {
     }
 
     /// The ticket of the piece that starts next.
-    pub fn next_ticket(&self) -> Option<u64> {
+    pub(super) fn next_ticket(&self) -> Option<u64> {
         self.waiting.first().copied()
     }
 
     /// Queues the next piece of a read that still has `bytes` to go.
-    pub fn queue(&mut self, bytes: u64, now: Instant) -> Piece {
+    pub(super) fn queue(&mut self, bytes: u64, now: Instant) -> Piece {
         let longest = if self.is_serial() { self.piece_bytes } else { PIECE_BYTES_MAX };
         let bytes = bytes.min(longest.next_multiple_of(crate::env::BLOCK_ALIGN as u64));
         self.tickets += 1;
@@ -194,7 +194,7 @@ impl Pacer {
 
     /// Starts a piece, or returns the time until which it waits at most. Syncs that never end leave it a turn, too: a
     /// consumer must be able to keep up with producers that saturate the device.
-    pub fn try_start(&mut self, piece: &mut Piece, now: Instant) -> Result<(), Instant> {
+    pub(super) fn try_start(&mut self, piece: &mut Piece, now: Instant) -> Result<(), Instant> {
         if let Stage::Queued(until) = piece.stage {
             let fits = self.reading < self.depth as u32;
             if now < until && !(fits && self.next_ticket() == Some(piece.ticket)) {
@@ -214,7 +214,7 @@ impl Pacer {
     }
 
     /// Ends a piece. It was given up unless it has the time at which it was `read`.
-    pub fn end(&mut self, piece: &Piece, read: Option<Instant>) {
+    pub(super) fn end(&mut self, piece: &Piece, read: Option<Instant>) {
         self.waiting.remove(&piece.ticket);
         let Stage::Reading(since) = piece.stage else { return };
         self.reading -= 1;

@@ -62,10 +62,10 @@ pub(crate) enum Route {
 
 impl Route {
     /// That of a device on which all logs are thick that can be.
-    pub const SEGMENTS: Route = Route::Segments { thick_bytes: THICK_BYTES_MIN };
+    pub(crate) const SEGMENTS: Route = Route::Segments { thick_bytes: THICK_BYTES_MIN };
 
     /// Whether a log with so many bytes waiting bypasses the journals.
-    pub fn bypasses(self, waiting_bytes: u64) -> bool {
+    pub(crate) fn bypasses(self, waiting_bytes: u64) -> bool {
         matches!(self, Route::Segments { thick_bytes } if waiting_bytes >= thick_bytes)
     }
 }
@@ -175,7 +175,7 @@ impl Default for Router {
 }
 
 impl Router {
-    pub fn route(&self) -> Route {
+    pub(super) fn route(&self) -> Route {
         match &self.trial {
             None => Route::Journal,
             Some(Trial { speed: Some(speed), baseline, .. }) if speed.windows > 0 => {
@@ -185,7 +185,7 @@ impl Router {
         }
     }
 
-    pub fn on_window(&mut self, window: &Window, now: Instant) {
+    pub(super) fn on_window(&mut self, window: &Window, now: Instant) {
         let had_trial = self.trial.is_some();
         self.trial = match self.trial.take() {
             None => self.watch_journal(window, now),

@@ -63,7 +63,11 @@ pub(crate) struct Registration {
 
 impl Registration {
     /// That of a log whose first entry will begin at `position`.
-    pub fn new<C: Client + 'static>(name: Rc<str>, log: Weak<C>, position: Position) -> Self {
+    pub(crate) fn new<C: Client + 'static>(
+        name: Rc<str>,
+        log: Weak<C>,
+        position: Position,
+    ) -> Self {
         let (is_settled, last_frame, listed) = Default::default();
         let (log_bytes, forgotten) = (size_of::<C>(), position.into());
         Registration { name, log, log_bytes, is_settled, forgotten, last_frame, listed }

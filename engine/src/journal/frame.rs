@@ -27,7 +27,7 @@ const VERSION: u32 = 2;
 
 /// How the frames of a part are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// By direct I/O with `O_DSYNC`: they survive a power cut.
     Synced,
     /// Into the page cache: they survive the process.
@@ -35,10 +35,10 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const BOTH: [Kind; 2] = [Kind::Synced, Kind::Buffered];
+    pub(crate) const BOTH: [Kind; 2] = [Kind::Synced, Kind::Buffered];
 
     /// The beginning of the names of such parts of a journal.
-    pub fn prefix(self, journal: &str) -> String {
+    pub(crate) fn prefix(self, journal: &str) -> String {
         match self {
             Kind::Synced => format!("{journal}.synced."),
             Kind::Buffered => format!("{journal}.buffered."),
@@ -48,7 +48,7 @@ impl Kind {
 
 /// The content of a journal's header file. It lies in one sector, so it is replaced as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Header {
+pub(super) struct Header {
     /// Which process wrote the frames that count; random.
     pub session: u64,
     /// By [`Kind`]: frames with smaller numbers are not needed any more.
@@ -66,7 +66,7 @@ struct RawHeader {
 }
 
 impl Header {
-    pub fn encode(self) -> Vec<u8> {
+    pub(super) fn encode(self) -> Vec<u8> {
         let mut raw = RawHeader {
             magic: HEADER_MAGIC.into(),
             version: VERSION.into(),
@@ -79,7 +79,7 @@ impl Header {
     }
 
     /// Decodes a header; `None` if it is invalid or has another version.
-    pub fn decode(bytes: &[u8]) -> Option<Header> {
+    pub(super) fn decode(bytes: &[u8]) -> Option<Header> {
         let (raw, _) = RawHeader::ref_from_prefix(bytes).ok()?;
         let header = Header { session: raw.session.get(), live_from: raw.live_from.map(U64::get) };
         bytes.starts_with(&header.encode()).then_some(header)
@@ -88,7 +88,7 @@ impl Header {
 
 /// The first block of a journal of version 1. Three parts follow it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OldHeader {
+pub(super) struct OldHeader {
     pub session: u64,
     /// Bytes of each part.
     pub part_bytes: u64,
@@ -106,7 +106,7 @@ struct RawOldHeader {
 
 impl OldHeader {
     /// Its bytes, which stand at the start of the file.
-    pub fn encode(self) -> Vec<u8> {
+    pub(super) fn encode(self) -> Vec<u8> {
         let mut raw = RawOldHeader {
             magic: HEADER_MAGIC.into(),
             version: 1.into(),
@@ -119,7 +119,7 @@ impl OldHeader {
     }
 
     /// Decodes a header; `None` if it is invalid or has another version.
-    pub fn decode(bytes: &[u8]) -> Option<OldHeader> {
+    pub(super) fn decode(bytes: &[u8]) -> Option<OldHeader> {
         let (raw, _) = RawOldHeader::ref_from_prefix(bytes).ok()?;
         let header = OldHeader { session: raw.session.get(), part_bytes: raw.part_bytes.get() };
         let whole = header.encode() == bytes[..size_of::<RawOldHeader>()];
@@ -128,11 +128,11 @@ impl OldHeader {
 }
 
 /// Bytes in front of a frame's entries.
-pub const HEAD_BYTES: usize = size_of::<RawHead>();
+pub(super) const HEAD_BYTES: usize = size_of::<RawHead>();
 
 /// The head of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head {
+pub(super) struct Head {
     /// The header's session.
     pub session: u64,
     /// Rises by one from frame to frame, from 1 on.
@@ -159,7 +159,7 @@ const COVERED_FROM: usize = 8;
 
 impl Head {
     /// Completes a frame whose entries follow the first [`HEAD_BYTES`].
-    pub fn seal(self, frame: &mut [u8]) {
+    pub(super) fn seal(self, frame: &mut [u8]) {
         let raw = RawHead {
             magic: FRAME_MAGIC.into(),
             crc: 0.into(),
@@ -174,7 +174,7 @@ impl Head {
     }
 
     /// Reads a head; whether the frame is whole is not known yet.
-    pub fn peek(bytes: &[u8]) -> Option<Head> {
+    pub(super) fn peek(bytes: &[u8]) -> Option<Head> {
         let (raw, _) = RawHead::ref_from_prefix(bytes).ok()?;
         let head = Head {
             session: raw.session.get(),
@@ -186,12 +186,12 @@ impl Head {
     }
 
     /// Bytes of the frame without its padding.
-    pub fn size(&self) -> usize {
+    pub(super) fn size(&self) -> usize {
         HEAD_BYTES + self.len as usize
     }
 
     /// The entries of a whole frame; `None` if it is torn.
-    pub fn body(self, frame: &[u8]) -> Option<&[u8]> {
+    pub(super) fn body(self, frame: &[u8]) -> Option<&[u8]> {
         let covered = frame.get(COVERED_FROM..self.size())?;
         let stored = u32::from_le_bytes(frame[4..COVERED_FROM].try_into().expect("four bytes"));
         (crc32c(covered) == stored).then(|| &frame[HEAD_BYTES..self.size()])
@@ -200,7 +200,7 @@ impl Head {
 
 /// One event of a log; recovery replays them in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Entry<'a> {
+pub(super) enum Entry<'a> {
     /// Batches were put into a segment.
     Put {
         /// Base offset of the segment.
@@ -235,12 +235,12 @@ struct Row {
 const FORGET: u32 = u32::MAX;
 
 /// Bytes that an entry of `len` bytes takes, for a log of this name.
-pub fn entry_bytes(name: &str, len: usize) -> usize {
+pub(super) fn entry_bytes(name: &str, len: usize) -> usize {
     size_of::<Row>() + name.len() + len
 }
 
 /// Writes an entry without its bytes to the front of `into`; says where those belong.
-pub fn begin_entry(into: &mut [u8], name: &str, entry: &Entry<'_>, len: usize) -> usize {
+pub(super) fn begin_entry(into: &mut [u8], name: &str, entry: &Entry<'_>, len: usize) -> usize {
     let row = match *entry {
         Entry::Put { segment, pos, end, .. } => Row {
             len: (len as u32).into(),
@@ -264,7 +264,7 @@ pub fn begin_entry(into: &mut [u8], name: &str, entry: &Entry<'_>, len: usize) -
 }
 
 /// The entries of a frame, with the names of their logs.
-pub fn entries(body: &[u8]) -> impl Iterator<Item = (&str, Entry<'_>)> {
+pub(super) fn entries(body: &[u8]) -> impl Iterator<Item = (&str, Entry<'_>)> {
     let mut rest = body;
     std::iter::from_fn(move || {
         let (row, behind) = Row::ref_from_prefix(rest).ok()?;

@@ -30,7 +30,7 @@ pub(super) struct HeaderFile<E: Env> {
 }
 
 impl<E: Env> HeaderFile<E> {
-    pub fn new(env: &E, data: &Path, index: usize) -> HeaderFile<E> {
+    pub(super) fn new(env: &E, data: &Path, index: usize) -> HeaderFile<E> {
         let session = if is_active(Mutant::ReplayTwice) { 0 } else { env.random() };
         HeaderFile {
             env: env.clone(),
@@ -45,7 +45,7 @@ impl<E: Env> HeaderFile<E> {
     }
 
     /// Creates the file, unless it has done so. Durable when it returns.
-    pub async fn create(&self) -> io::Result<()> {
+    pub(super) async fn create(&self) -> io::Result<()> {
         if self.file().is_some() {
             return Ok(());
         }
@@ -70,26 +70,26 @@ impl<E: Env> HeaderFile<E> {
         Ok(())
     }
 
-    pub fn file(&self) -> Option<&E::File> {
+    pub(super) fn file(&self) -> Option<&E::File> {
         self.file.get()
     }
 
     /// The same for the tasks of the journal.
-    pub fn created_file(&self) -> &E::File {
+    pub(super) fn created_file(&self) -> &E::File {
         self.file().expect("a journal's tasks begin when it has a header")
     }
 
-    pub fn session(&self) -> u64 {
+    pub(super) fn session(&self) -> u64 {
         self.stored.get().session
     }
 
     /// The first frame that a recovery would replay.
-    pub fn live_from(&self, kind: Kind) -> u64 {
+    pub(super) fn live_from(&self, kind: Kind) -> u64 {
         self.stored.get().live_from[kind as usize]
     }
 
     /// Gives up the frames below `number`, durably.
-    pub async fn advance(&self, kind: Kind, number: u64) -> io::Result<()> {
+    pub(super) async fn advance(&self, kind: Kind, number: u64) -> io::Result<()> {
         let _turn = self.turns.take().await;
         let mut header = self.stored.get();
         assert!(number >= header.live_from[kind as usize], "no frame comes back");
@@ -103,7 +103,7 @@ impl<E: Env> HeaderFile<E> {
     }
 
     /// Ends the journal, durably.
-    pub async fn remove(&self) -> io::Result<()> {
+    pub(super) async fn remove(&self) -> io::Result<()> {
         let Some(path) = self.path.take() else { return Ok(()) };
         self.env.remove(&path).await?;
         retry_on_enospc(&self.env, async || self.env.sync_dir(&self.dir).await).await

@@ -85,20 +85,20 @@ impl<E: Env> Part<E> {
 }
 
 impl<E: Env> Parts<E> {
-    pub fn new(count_max: usize) -> Parts<E> {
+    pub(super) fn new(count_max: usize) -> Parts<E> {
         Parts { count_max, ..Parts::default() }
     }
 
-    pub fn resize(&mut self, count_max: usize, is_parked: bool) {
+    pub(super) fn resize(&mut self, count_max: usize, is_parked: bool) {
         (self.count_max, self.is_parked) = (count_max, is_parked);
     }
 
-    pub fn sealed(&self) -> usize {
+    pub(super) fn sealed(&self) -> usize {
         self.live.len() - usize::from(self.is_open)
     }
 
     /// Whether only a checkpoint can give it another part.
-    pub fn is_exhausted(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         self.live.len() == self.count && (self.is_cramped || self.count >= self.count_max)
     }
 

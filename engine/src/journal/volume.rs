@@ -36,19 +36,19 @@ pub(super) struct VolumeFlushes<E: Env> {
 }
 
 impl<E: Env> VolumeFlushes<E> {
-    pub fn new(header: &Rc<HeaderFile<E>>, disk: &Disk) -> Rc<VolumeFlushes<E>> {
+    pub(super) fn new(header: &Rc<HeaderFile<E>>, disk: &Disk) -> Rc<VolumeFlushes<E>> {
         let (wanted, begun, ended, syncing, crowded_until) = Default::default();
         let (header, disk) = (header.clone(), disk.clone());
         Rc::new(VolumeFlushes { header, disk, wanted, begun, ended, syncing, crowded_until })
     }
 
     /// Whether a flush proves that files are durable.
-    pub fn is_reliable(&self) -> bool {
+    pub(super) fn is_reliable(&self) -> bool {
         self.header.env.is_volume_sync_reliable(&self.header.data)
     }
 
     /// Makes all that was written before this call durable. Callers that wait together share one flush.
-    pub async fn flush(self: &Rc<Self>) -> io::Result<()> {
+    pub(super) async fn flush(self: &Rc<Self>) -> io::Result<()> {
         let is_running = self.begun.get() > self.ended.value();
         let joins = is_running && is_active(StoreMutant::JoinBegunFlush);
         let number = self.begun.get() + u64::from(!joins);
@@ -60,7 +60,7 @@ impl<E: Env> VolumeFlushes<E> {
     }
 
     /// Makes files and directories durable: in their order, or beside many other callers all at once.
-    pub async fn sync(self: &Rc<Self>, all: &[Unsynced<'_, E::File>]) -> io::Result<()> {
+    pub(super) async fn sync(self: &Rc<Self>, all: &[Unsynced<'_, E::File>]) -> io::Result<()> {
         let (env, _counted) = (&self.header.env, self.syncing.clone());
         if Rc::strong_count(&self.syncing) - 1 > FLUSHED_APART_MAX {
             self.crowded_until.set(env.now().after(CROWDED_FOR));

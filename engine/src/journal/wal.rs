@@ -91,7 +91,7 @@ struct Frame {
 }
 
 impl<E: Env> Wal<E> {
-    pub fn new(
+    pub(super) fn new(
         kind: Kind,
         device: &Device<E>,
         (header, volume): (&Rc<HeaderFile<E>>, &Rc<VolumeFlushes<E>>),
@@ -124,13 +124,13 @@ impl<E: Env> Wal<E> {
         })
     }
 
-    pub fn start(self: &Rc<Self>) {
+    pub(super) fn start(self: &Rc<Self>) {
         self.spawn("writing", async |wal| wal.write_frames().await);
         self.spawn("freeing a part of", async |wal| checkpointer::run(wal).await);
         self.spawn("preparing a part of", async |wal| parts::run(wal).await);
     }
 
-    pub fn spawn(
+    pub(super) fn spawn(
         self: &Rc<Self>,
         what: &'static str,
         task: impl AsyncFnOnce(&Wal<E>) -> io::Result<()> + 'static,
@@ -145,7 +145,7 @@ impl<E: Env> Wal<E> {
     }
 
     /// Takes no more entries, and waits until the segments have all that it holds, or the device has failed.
-    pub async fn close(&self) {
+    pub(super) async fn close(&self) {
         self.is_closing.set(true);
         self.hurry();
         self.wanted.close();
@@ -153,11 +153,11 @@ impl<E: Env> Wal<E> {
         self.tasks.close().await;
     }
 
-    pub fn notify(&self) {
+    pub(super) fn notify(&self) {
         self.changed.raise(self.changed.value() + 1);
     }
 
-    pub fn hurry(&self) {
+    pub(super) fn hurry(&self) {
         self.hurried.raise(self.frames.borrow().count);
     }
 
@@ -166,17 +166,20 @@ impl<E: Env> Wal<E> {
     }
 
     /// Most bytes of batches in one entry of this log.
-    pub fn entry_bytes_max(&self, name: &str) -> usize {
+    pub(super) fn entry_bytes_max(&self, name: &str) -> usize {
         self.frame_bytes_max().saturating_sub(HEAD_BYTES + entry_bytes(name, 0))
     }
 
     /// The log of this name, if a live frame names it.
-    pub fn registration_of(&self, name: &str) -> Option<Rc<Registration>> {
+    pub(super) fn registration_of(&self, name: &str) -> Option<Rc<Registration>> {
         self.named.borrow().get(name).cloned()
     }
 
     /// The header has given up frames that name these logs.
-    pub fn on_released<'p>(&self, registrations: impl Iterator<Item = &'p Rc<Registration>>) {
+    pub(super) fn on_released<'p>(
+        &self,
+        registrations: impl Iterator<Item = &'p Rc<Registration>>,
+    ) {
         let (live_from, mut named) = (self.header.live_from(self.kind), self.named.borrow_mut());
         for registration in
             registrations.filter(|it| it.last_frame[self.kind as usize].get() < live_from)
@@ -192,7 +195,7 @@ impl<E: Env> Wal<E> {
     }
 
     /// Queues an entry that fits a frame. Returns false without a part, or without memory.
-    pub fn put<'b>(
+    pub(super) fn put<'b>(
         &self,
         registration: &Rc<Registration>,
         (at, mark): (At, Mark),
@@ -222,7 +225,7 @@ impl<E: Env> Wal<E> {
     }
 
     /// Invalidates a log's entries that end at or below `below`, durably.
-    pub async fn forget(&self, name: &Rc<str>, below: Offset) -> io::Result<()> {
+    pub(super) async fn forget(&self, name: &Rc<str>, below: Offset) -> io::Result<()> {
         // In two frames: if a damaged one hid it, a replay would overwrite newer batches.
         for _ in 0..2 {
             if self.is_closing.get() {

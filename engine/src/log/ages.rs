@@ -26,7 +26,7 @@ pub(crate) struct Ages {
 
 impl Ages {
     /// The log ends at `end`.
-    pub fn note(&mut self, end: Offset, now: Instant) {
+    pub(crate) fn note(&mut self, end: Offset, now: Instant) {
         let (then, at) = *self.sample.get_or_insert((end, now));
         if now.since(at) >= Duration::from_millis(RETRY_MS) {
             (self.aged, self.sample) = (self.aged.max(then), Some((end, now)));
@@ -35,7 +35,7 @@ impl Ages {
 
     /// An offset below which all batches have been in the log for longer than `period`. The log ends at `end`.
     /// With regular calls, a batch is below it after two periods.
-    pub fn stored_for(&mut self, period: Duration, end: Offset, now: Instant) -> Offset {
+    pub(crate) fn stored_for(&mut self, period: Duration, end: Offset, now: Instant) -> Offset {
         let is_old = |&(_, at): &(Offset, Instant)| now.since(at) > period;
         let [older, newer] = &mut self.stored;
         if newer.as_ref().is_none_or(is_old) {
@@ -45,7 +45,7 @@ impl Ages {
     }
 
     /// Other batches may come to the offsets from `end` on.
-    pub fn truncate_to(&mut self, end: Offset) {
+    pub(crate) fn truncate_to(&mut self, end: Offset) {
         self.aged = self.aged.min(end);
         self.sample = self.sample.map(|(then, at)| (then.min(end), at));
         for (then, _) in self.stored.iter_mut().flatten() {
@@ -54,7 +54,7 @@ impl Ages {
     }
 
     /// The latest time at which a leader may have taken the batch at this offset.
-    pub fn time_of(&self, at: Offset, now: Timestamp) -> Timestamp {
+    pub(crate) fn time_of(&self, at: Offset, now: Timestamp) -> Timestamp {
         if at < self.aged { Timestamp(now.0.saturating_sub_unsigned(RETRY_MS)) } else { now }
     }
 }

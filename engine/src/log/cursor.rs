@@ -58,19 +58,19 @@ pub(crate) struct Found {
 
 impl Found {
     /// The batch itself.
-    pub fn batch(&self) -> Batch<'_> {
+    pub(super) fn batch(&self) -> Batch<'_> {
         Batch::first(&self.read[self.range.clone()]).expect("the cursor has looked at it")
     }
 }
 
 impl<E: Env> Cursor<E> {
     /// Starts at `pos`; stops at `end`. The first read takes `first_bytes`, later ones grow.
-    pub fn new(file: Rc<E::File>, pos: u64, end: u64, first_bytes: usize) -> Cursor<E> {
+    pub(super) fn new(file: Rc<E::File>, pos: u64, end: u64, first_bytes: usize) -> Cursor<E> {
         Cursor::over(Source::File(file), pos, end, first_bytes)
     }
 
     /// The same for any source.
-    pub fn over(source: Source<E>, pos: u64, end: u64, first_bytes: usize) -> Cursor<E> {
+    pub(super) fn over(source: Source<E>, pos: u64, end: u64, first_bytes: usize) -> Cursor<E> {
         Cursor {
             source,
             pos,
@@ -83,12 +83,12 @@ impl<E: Env> Cursor<E> {
 
     /// From now on it holds a batch of over [`SCAN_BYTES_MAX`] only with one of these turns, and until its next step.
     /// For walks that many logs make at once, and that no budget counts.
-    pub fn take_turns(&mut self, turns: &Semaphore) {
+    pub(super) fn take_turns(&mut self, turns: &Semaphore) {
         self.long = Some(Box::new((turns.clone(), None)));
     }
 
     /// The way of its reads.
-    pub fn caching(&self) -> Caching {
+    pub(super) fn caching(&self) -> Caching {
         match self.source {
             Source::Segment(_, _, caching) => caching,
             _ => Caching::Keep,
@@ -96,7 +96,7 @@ impl<E: Env> Cursor<E> {
     }
 
     /// Lets further reads of a segment bypass the page cache, if its device is suited to that.
-    pub fn prefer_direct_reads(&mut self) {
+    pub(super) fn prefer_direct_reads(&mut self) {
         if let Source::Segment(file, _, caching) = &mut self.source
             && file.prefers_direct_reads()
         {
@@ -105,29 +105,29 @@ impl<E: Env> Cursor<E> {
     }
 
     /// Where the next step will look.
-    pub fn pos(&self) -> u64 {
+    pub(super) fn pos(&self) -> u64 {
         self.pos
     }
 
     /// Goes to any position, or else to the end that it was given, and forgets what it has read.
-    pub fn seek(&mut self, pos: u64) {
+    pub(super) fn seek(&mut self, pos: u64) {
         (self.pos, self.chunk) = (pos.min(self.end), None);
     }
 
     /// Whether it stands at the end that it was given.
-    pub fn is_at_end(&self) -> bool {
+    pub(super) fn is_at_end(&self) -> bool {
         self.pos >= self.end
     }
 
     /// Whether the next batch is in memory as a whole.
-    pub fn has_next(&self) -> bool {
+    pub(super) fn has_next(&self) -> bool {
         let Some((at, read)) = &self.chunk else { return false };
         let Some(rest) = read.get((self.pos - at) as usize..) else { return false };
         Header::peek(rest).is_ok_and(|header| header.size() <= rest.len())
     }
 
     /// The header at the present position, if one stands there. Nothing has checked it yet.
-    pub async fn peek(&mut self) -> io::Result<Option<&Header>> {
+    pub(super) async fn peek(&mut self) -> io::Result<Option<&Header>> {
         if self.end.saturating_sub(self.pos) < HEADER_BYTES as u64 {
             return Ok(None);
         }
@@ -141,7 +141,7 @@ impl<E: Env> Cursor<E> {
     }
 
     /// Takes the batch at the present position and moves behind it. Does not move on `Bad`.
-    pub async fn next(&mut self) -> io::Result<Step> {
+    pub(super) async fn next(&mut self) -> io::Result<Step> {
         if self.long.as_mut().is_some_and(|long| long.1.take().is_some()) {
             self.chunk = None;
         }
@@ -181,7 +181,7 @@ impl<E: Env> Cursor<E> {
     }
 
     /// Reads any bytes of its source.
-    pub async fn read(&self, pos: u64, len: usize) -> io::Result<Slice> {
+    pub(super) async fn read(&self, pos: u64, len: usize) -> io::Result<Slice> {
         match &self.source {
             Source::File(file) => file.read_at(pos, len).await,
             // Without direct I/O this goes through the page cache.

@@ -36,7 +36,7 @@ struct Places {
 
 impl Damage {
     /// The damage that the markers among a log's files tell of.
-    pub fn of(files: &[Entry]) -> Damage {
+    pub(crate) fn of(files: &[Entry]) -> Damage {
         let base = |it: &Entry| {
             it.name.strip_suffix(MARKER_SUFFIX)?.parse().ok().and_then(Offset::from_wire)
         };
@@ -45,20 +45,20 @@ impl Damage {
         Damage { segments: marked.iter().map(unread).collect(), marked, is_marking: false }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.segments.is_empty()
     }
 
-    pub fn segments(&self) -> Vec<Offset> {
+    pub(crate) fn segments(&self) -> Vec<Offset> {
         self.segments.keys().copied().collect()
     }
 
-    pub fn has(&self, base: Offset, pos: u64) -> bool {
+    pub(crate) fn has(&self, base: Offset, pos: u64) -> bool {
         self.segments.get(&base).is_some_and(|it| it.positions.contains(&pos))
     }
 
     /// The first listed place of a segment from `pos` on.
-    pub fn next(&self, base: Offset, pos: u64) -> Option<u64> {
+    pub(crate) fn next(&self, base: Offset, pos: u64) -> Option<u64> {
         self.segments.get(&base)?.positions.range(pos..).next().copied()
     }
 
@@ -71,7 +71,7 @@ impl Damage {
     }
 
     /// These positions of a segment were seen to be sound.
-    pub fn remove(&mut self, base: Offset, sound: std::ops::RangeInclusive<u64>) {
+    pub(crate) fn remove(&mut self, base: Offset, sound: std::ops::RangeInclusive<u64>) {
         let Some(places) = self.segments.get_mut(&base) else { return };
         places.positions.retain(|pos| !sound.contains(pos));
         if places.positions.is_empty() && !places.is_partial {
@@ -80,7 +80,7 @@ impl Damage {
     }
 
     /// The segment is gone, or was written anew.
-    pub fn remove_segment(&mut self, base: Offset) {
+    pub(crate) fn remove_segment(&mut self, base: Offset) {
         self.segments.remove(&base);
     }
 

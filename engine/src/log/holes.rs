@@ -20,17 +20,17 @@ pub(crate) struct Holes {
 
 impl Holes {
     /// Nowhere.
-    pub const NONE: Holes = Holes { below: Offset::ZERO };
+    pub(crate) const NONE: Holes = Holes { below: Offset::ZERO };
     /// Anywhere: the log's history is unknown.
-    pub const ANYWHERE: Holes = Holes { below: Offset::MAX };
+    pub(crate) const ANYWHERE: Holes = Holes { below: Offset::MAX };
 
     /// Whether a hole may begin at `offset`.
-    pub fn may_begin_at(self, offset: Offset) -> bool {
+    pub(crate) fn may_begin_at(self, offset: Offset) -> bool {
         offset < self.below
     }
 
     /// Whether a batch that begins at `base` may stand where `expected` comes next.
-    pub fn admit(self, expected: Offset, base: Offset) -> bool {
+    pub(crate) fn admit(self, expected: Offset, base: Offset) -> bool {
         let beyond = base > expected && base.since(expected) <= HOLE_MAX;
         base == expected || (beyond && self.may_begin_at(expected))
     }

@@ -36,13 +36,13 @@ pub(super) struct Rounds {
 pub(super) struct Working<'r>(&'r Rounds);
 
 impl Rounds {
-    pub fn work(&self) -> Working<'_> {
+    pub(super) fn work(&self) -> Working<'_> {
         self.working.update(|count| count + 1);
         Working(self)
     }
 
     /// Notes the time of a flush.
-    pub fn on_flushed(&self, took: Duration) {
+    pub(super) fn on_flushed(&self, took: Duration) {
         let mean = self.flush_time.get();
         // A stall of the device must not make the next rounds wait as long.
         let took = if mean.is_zero() { took } else { took.min(2 * mean) };

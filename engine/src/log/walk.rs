@@ -43,7 +43,7 @@ pub(super) struct Access {
 }
 
 impl Access {
-    pub fn shared(first_bytes: usize) -> Access {
+    pub(super) fn shared(first_bytes: usize) -> Access {
         Access { first_bytes, is_alone: false }
     }
 }
@@ -64,22 +64,26 @@ pub(super) struct BatchIterator<E: Env> {
 
 impl<E: Env> BatchIterator<E> {
     /// Position of the next batch.
-    pub fn pos(&self) -> u64 {
+    pub(super) fn pos(&self) -> u64 {
         self.ahead.as_ref().map_or(self.cursor.pos(), |found| found.pos)
     }
 
     /// The way of its reads.
-    pub fn caching(&self) -> Caching {
+    pub(super) fn caching(&self) -> Caching {
         self.cursor.caching()
     }
 
     /// Whether the next batch is in memory as a whole.
-    pub fn has_next(&self) -> bool {
+    pub(super) fn has_next(&self) -> bool {
         self.ahead.is_some() || self.cursor.has_next()
     }
 
     /// Whether the next batch is not in memory, and is too long to be worth reading for `bytes_max` from `from`.
-    pub async fn is_before_long(&mut self, from: Offset, bytes_max: usize) -> io::Result<bool> {
+    pub(super) async fn is_before_long(
+        &mut self,
+        from: Offset,
+        bytes_max: usize,
+    ) -> io::Result<bool> {
         if self.has_next() {
             return Ok(false);
         }
@@ -90,7 +94,7 @@ impl<E: Env> BatchIterator<E> {
     }
 
     /// The header of the next batch, if one stands there. Nothing has checked it yet.
-    pub async fn peek(&mut self) -> Option<&Header> {
+    pub(super) async fn peek(&mut self) -> Option<&Header> {
         match &self.ahead {
             Some(found) => Header::peek(&found.read[found.range.clone()]).ok(),
             None => self.cursor.peek().await.ok()?,
@@ -98,7 +102,7 @@ impl<E: Env> BatchIterator<E> {
     }
 
     /// Offset of the next batch, or where the hole before it begins.
-    pub fn at(&self) -> Offset {
+    pub(super) fn at(&self) -> Offset {
         self.at
     }
 }

@@ -21,7 +21,7 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    pub fn new(progress: &Progress) -> Watches {
+    pub(crate) fn new(progress: &Progress) -> Watches {
         let [end, written, synced] = [(); 3].map(|()| Watch::new(progress.end().value()));
         let [stored, flushed] =
             [progress.stored(), progress.flushed()].map(|it| Watch::new(it.value()));
@@ -30,24 +30,24 @@ impl Watches {
     }
 
     /// Begins anew after a truncation. Returns the old watches, which the caller closes.
-    pub fn restart(&mut self, progress: &Progress) -> [Watch; 3] {
+    pub(crate) fn restart(&mut self, progress: &Progress) -> [Watch; 3] {
         [&mut self.end, &mut self.written, &mut self.synced]
             .map(|watch| std::mem::replace(watch, Watch::new(progress.end().value())))
     }
 
     /// Those that are closed when the log ends.
-    pub fn ending(&self) -> [Watch; 5] {
+    pub(crate) fn ending(&self) -> [Watch; 5] {
         [&self.end, &self.awaited, &self.written, &self.synced, &self.flushed].map(Watch::clone)
     }
 
     /// Shows the written and the synced end.
-    pub fn show_durable(&self, progress: &Progress) {
+    pub(crate) fn show_durable(&self, progress: &Progress) {
         self.written.raise(progress.written().value());
         self.synced.raise(progress.synced().value());
     }
 
     /// Shows the files' position and the written end.
-    pub fn show_stored(&self, progress: &Progress) {
+    pub(crate) fn show_stored(&self, progress: &Progress) {
         self.stored.raise(progress.stored().value());
         self.written.raise(progress.written().value());
     }

@@ -102,7 +102,7 @@ pub(crate) struct WriteQueue<E: Env> {
 }
 
 impl<E: Env> WriteQueue<E> {
-    pub fn push(&mut self, segment: &Rc<Segment<E>>) {
+    pub(crate) fn push(&mut self, segment: &Rc<Segment<E>>) {
         if !self.segments.back().is_some_and(|last| Rc::ptr_eq(last, segment)) {
             self.segments.push_back(segment.clone());
         }

@@ -51,7 +51,7 @@ pub(crate) struct Writeback<E: Env> {
 type Deferred<E> = RefCell<BTreeMap<u64, (Instant, Rc<Inner<E>>)>>;
 
 impl<E: Env> Writeback<E> {
-    pub fn new(env: &E, cache: Rc<Cache<E>>, is_direct: bool) -> Rc<Writeback<E>> {
+    pub(crate) fn new(env: &E, cache: Rc<Cache<E>>, is_direct: bool) -> Rc<Writeback<E>> {
         Rc::new(Writeback {
             env: env.clone(),
             backlog: cache.backlog.clone(),
@@ -67,18 +67,18 @@ impl<E: Env> Writeback<E> {
     }
 
     /// How many logs have deferred batches.
-    pub fn deferred_logs(&self) -> usize {
+    pub(crate) fn deferred_logs(&self) -> usize {
         self.deferred.borrow().upgrade().map_or(0, |list| list.borrow().len())
     }
 
     /// The most bytes that each of them may gather, so that all together take a quarter of the cache.
-    pub fn gathered_bytes_max(&self) -> u64 {
+    pub(crate) fn gathered_bytes_max(&self) -> u64 {
         (self.cache.capacity.get() as u64 / 4 / self.deferred_logs().max(1) as u64)
             .max(GATHERED_BYTES_MIN)
     }
 
     /// Waits for the turn of a write that nobody waits for.
-    pub async fn permit(&self) -> SemaphorePermit {
+    pub(crate) async fn permit(&self) -> SemaphorePermit {
         let waiting = self.waiting.clone();
         let first = self.permit.take();
         if Rc::strong_count(&waiting) - 1 <= QUEUE_LEN_MAX {
@@ -88,7 +88,7 @@ impl<E: Env> Writeback<E> {
     }
 
     /// Lists a log, and returns its ticket. The list keeps it alive: the journal may have acknowledged its batches.
-    pub fn defer(&self, log: Rc<Inner<E>>, delay: Duration) -> u64 {
+    pub(crate) fn defer(&self, log: Rc<Inner<E>>, delay: Duration) -> u64 {
         self.tickets.update(|ticket| ticket + 1);
         let watched = self.deferred.borrow().upgrade();
         let list = watched.clone().unwrap_or_default();
@@ -100,14 +100,14 @@ impl<E: Env> Writeback<E> {
         self.tickets.get()
     }
 
-    pub fn unlist(&self, ticket: u64) {
+    pub(crate) fn unlist(&self, ticket: u64) {
         if let Some(list) = self.deferred.borrow().upgrade() {
             list.borrow_mut().remove(&ticket).expect("a ticket is used once");
         }
     }
 
     /// Has all deferred batches written, oldest first.
-    pub fn write_all(&self) {
+    pub(crate) fn write_all(&self) {
         let Some(list) = self.deferred.borrow().upgrade() else { return };
         while let Some((_, log)) = oldest(&list) {
             log.start_writing();

@@ -38,7 +38,7 @@ async fn expire(env: impl Env, slot: Weak<Slot>) {
 
 impl ReadAhead {
     /// Begins a read of `range`, unless one waits for its reader.
-    pub fn begin(
+    pub(crate) fn begin(
         &self,
         env: &impl Env,
         range: Range<u64>,
@@ -56,7 +56,7 @@ impl ReadAhead {
     }
 
     /// The bytes of `wanted`, if the read has all of them. A reader that passes it drops it. An error is left to the next read.
-    pub async fn take(&self, wanted: &Range<u64>) -> Option<Slice> {
+    pub(crate) async fn take(&self, wanted: &Range<u64>) -> Option<Slice> {
         let is_reached = |(range, _): &mut (Range<u64>, _)| range.contains(&wanted.start);
         let (range, read) = self.0.get()?.read.borrow_mut().take_if(is_reached)?;
         let part = (wanted.start - range.start) as usize..(wanted.end - range.start) as usize;
@@ -64,7 +64,7 @@ impl ReadAhead {
         (part.end <= read.len()).then(|| read.part(part))
     }
 
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         self.0.get().inspect(|slot| drop(slot.read.take()));
     }
 }

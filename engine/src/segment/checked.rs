@@ -25,12 +25,12 @@ pub(crate) struct CheckedRanges {
 }
 
 impl CheckedRanges {
-    pub fn on_append(&self, range: Range<u64>) {
+    pub(crate) fn on_append(&self, range: Range<u64>) {
         let (from, to) = self.appended.get();
         self.appended.set((if to == range.start { from } else { range.start }, range.end));
     }
 
-    pub fn on_read(&self, range: Range<u64>) {
+    pub(crate) fn on_read(&self, range: Range<u64>) {
         let (from, to) = self.appended.get();
         if from <= range.start && range.end <= to {
             return;
@@ -46,25 +46,25 @@ impl CheckedRanges {
     }
 
     /// The end of the run that holds `pos`.
-    pub fn end_from(&self, pos: u64) -> Option<u64> {
+    pub(crate) fn end_from(&self, pos: u64) -> Option<u64> {
         let (appended, read) = (self.appended.get(), self.read.borrow());
         let holding = read.iter().chain([&appended]).filter(|run| (run.0..run.1).contains(&pos));
         holding.map(|run| run.1).max()
     }
 
     /// Whether a byte of `range` counts as checked.
-    pub fn has_any(&self, range: &Range<u64>) -> bool {
+    pub(crate) fn has_any(&self, range: &Range<u64>) -> bool {
         overlaps(self.appended.get(), range)
             || self.read.borrow().iter().any(|&run| overlaps(run, range))
     }
 
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         self.appended.take();
         self.read.take();
     }
 
     /// The pages of `range` come from the device. The checks of all other pages still hold.
-    pub fn forget_pages(&self, range: Range<u64>) {
+    pub(crate) fn forget_pages(&self, range: Range<u64>) {
         let page = BLOCK_ALIGN as u64;
         let pages = range.start / page * page..range.end.next_multiple_of(page);
         if !self.has_any(&pages) || is_active(StoreMutant::TrustReloaded) {

@@ -30,7 +30,7 @@ pub(crate) struct DetachedSegment {
 
 impl<E: Env> Segment<E> {
     /// Takes its memory. It must not be used afterwards.
-    pub fn detach(&self) -> DetachedSegment {
+    pub(crate) fn detach(&self) -> DetachedSegment {
         // The pattern names each field, so that a new one cannot stay behind unnoticed.
         let Segment {
             base,
@@ -85,7 +85,7 @@ impl<E: Env> Segment<E> {
 }
 
 impl DetachedSegment {
-    pub fn attach<E: Env>(self) -> Rc<Segment<E>> {
+    pub(crate) fn attach<E: Env>(self) -> Rc<Segment<E>> {
         Rc::new(Segment {
             base: self.base,
             size: self.size.into(),

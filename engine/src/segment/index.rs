@@ -30,7 +30,7 @@ const SUMMARY_MAGIC: u32 = 0x7369_4252;
 const VERSION: u32 = 3;
 
 /// Most entries of a segment.
-pub const ENTRIES_MAX: usize = 1 << 19;
+pub(crate) const ENTRIES_MAX: usize = 1 << 19;
 
 /// Most damaged places that an index tells apart. The last one takes in all later ones.
 const SKIPPED_MAX: usize = 64;
@@ -48,7 +48,7 @@ struct Entry {
 
 /// The index of one segment, in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Index {
+pub(crate) struct Index {
     entries: Vec<Entry>,
     interval: u32,
     since_entry: u32,
@@ -93,10 +93,10 @@ struct RawSummary {
 }
 
 impl Summary {
-    pub const BYTES: usize = size_of::<RawSummary>();
+    pub(crate) const BYTES: usize = size_of::<RawSummary>();
 
     /// Its bytes, for the segment at `base`.
-    pub fn encode(self, base: Offset) -> Vec<u8> {
+    pub(crate) fn encode(self, base: Offset) -> Vec<u8> {
         let mut raw = RawSummary {
             magic: SUMMARY_MAGIC.into(),
             base: base.value().into(),
@@ -110,7 +110,7 @@ impl Summary {
     }
 
     /// `None` unless the bytes are a whole summary of the segment at `base`.
-    pub fn decode(bytes: &[u8], base: Offset) -> Option<Summary> {
+    pub(crate) fn decode(bytes: &[u8], base: Offset) -> Option<Summary> {
         let raw = RawSummary::ref_from_bytes(bytes).ok()?;
         let summary = Summary {
             size: raw.size.get(),
@@ -143,7 +143,7 @@ struct Row {
 }
 
 /// Most bytes between two entries of an index.
-pub const INTERVAL_BYTES_MAX: u32 = 64 << 10;
+pub(crate) const INTERVAL_BYTES_MAX: u32 = 64 << 10;
 
 /// The bytes after which the entry at `pos` gets a successor. They rise to 32 KiB in a long segment, so that the
 /// index of a gibibyte takes less than a mebibyte.
@@ -154,7 +154,7 @@ pub(crate) fn interval_at(interval_bytes: u32, pos: u64) -> u32 {
 impl Index {
     /// An empty index with an entry about every `interval_bytes` of segment: at least 1, and at most
     /// [`INTERVAL_BYTES_MAX`], because each read walks so far. Far into a segment they are at least 32 KiB apart.
-    pub fn new(interval_bytes: u32) -> Index {
+    pub(crate) fn new(interval_bytes: u32) -> Index {
         let interval = interval_bytes.clamp(1, INTERVAL_BYTES_MAX);
         Index {
             entries: Vec::new(),
@@ -168,7 +168,7 @@ impl Index {
     }
 
     /// Notes the batch that was appended at `pos`. Positions and offsets only rise.
-    pub fn on_batch(&mut self, base: Offset, pos: u32, len: u32, max_timestamp: Timestamp) {
+    pub(crate) fn on_batch(&mut self, base: Offset, pos: u32, len: u32, max_timestamp: Timestamp) {
         let last = self.entries.last().map_or(0, |last| last.pos.into());
         if self.since_entry >= interval_at(self.interval, last) && self.entries.len() < ENTRIES_MAX
         {
@@ -201,23 +201,23 @@ impl Index {
     }
 
     /// Notes a marker, after [`Index::on_batch`] for its batch.
-    pub fn on_marker(&mut self, ended: Ended) {
+    pub(crate) fn on_marker(&mut self, ended: Ended) {
         self.ended.push(ended);
     }
 
     /// The markers at or after `from`.
-    pub fn ended_from(&self, from: Offset) -> impl Iterator<Item = Ended> {
+    pub(crate) fn ended_from(&self, from: Offset) -> impl Iterator<Item = Ended> {
         self.ended.since(from)
     }
 
     /// Whether the segment must end, because it has [`MARKERS_MAX`] markers.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.ended.len() >= MARKERS_MAX
     }
 
     /// Where to start scanning for the batch that holds `offset`: the position and base offset of
     /// an indexed batch at or before it, or `None` for the start of the segment.
-    pub fn at_or_before(&self, offset: Offset) -> Option<(u32, Offset)> {
+    pub(crate) fn at_or_before(&self, offset: Offset) -> Option<(u32, Offset)> {
         let after = self.entries.partition_point(|entry| entry.offset <= offset);
         let entry = self.entries.get(after.checked_sub(1)?)?;
         Some((entry.pos, entry.offset))
@@ -225,7 +225,7 @@ impl Index {
 
     /// Position and base offset of the last indexed batch that begins at or before both `pos` and
     /// `offset`.
-    pub fn last_within(&self, pos: u64, offset: Offset) -> Option<(u32, Offset)> {
+    pub(crate) fn last_within(&self, pos: u64, offset: Offset) -> Option<(u32, Offset)> {
         let is_within = |entry: &Entry| u64::from(entry.pos) <= pos && entry.offset <= offset;
         let entry = self.entries[..self.entries.partition_point(is_within)].last()?;
         Some((entry.pos, entry.offset))
@@ -238,34 +238,34 @@ impl Index {
     }
 
     /// Where to start scanning for the first batch whose largest timestamp is at least `at`.
-    pub fn for_time(&self, at: Timestamp) -> Option<(u32, Offset)> {
+    pub(crate) fn for_time(&self, at: Timestamp) -> Option<(u32, Offset)> {
         let after = self.entries.partition_point(|entry| entry.max_before < at);
         let entry = self.entries.get(after.checked_sub(1)?)?;
         Some((entry.pos, entry.offset))
     }
 
     /// The largest batch timestamp.
-    pub fn max_timestamp(&self) -> Option<Timestamp> {
+    pub(crate) fn max_timestamp(&self) -> Option<Timestamp> {
         self.max
     }
 
     /// The last indexed batch that begins at or before `offset`, and the largest timestamp before
     /// it.
-    pub fn max_before(&self, offset: Offset) -> Option<(u32, Offset, Timestamp)> {
+    pub(crate) fn max_before(&self, offset: Offset) -> Option<(u32, Offset, Timestamp)> {
         let after = self.entries.partition_point(|entry| entry.offset <= offset);
         let entry = self.entries.get(after.checked_sub(1)?)?;
         Some((entry.pos, entry.offset, entry.max_before))
     }
 
     /// An upper bound of the timestamps of all batches that begin below `offset`.
-    pub fn max_until(&self, offset: Offset) -> Option<Timestamp> {
+    pub(crate) fn max_until(&self, offset: Offset) -> Option<Timestamp> {
         let next = self.entries.partition_point(|entry| entry.offset < offset);
         self.entries.get(next).map(|entry| entry.max_before).or(self.max)
     }
 
     /// Rewinds to the last entry, so that the index covers only the data before it, and returns
     /// that place. An index without entries becomes empty.
-    pub fn rewind(&mut self) -> Option<(u32, Offset)> {
+    pub(crate) fn rewind(&mut self) -> Option<(u32, Offset)> {
         let last = self.entries.last();
         let until = last.map_or(Offset::ZERO, |entry| entry.offset);
         self.ended.truncate(until);
@@ -285,7 +285,8 @@ impl Index {
 
     /// The bytes to save beside the segment that starts at `base`, of which `synced` bytes are
     /// synced. `None` when nothing is worth it.
-    pub fn save(&self, base: Offset, synced: u64) -> Option<Vec<u8>> {
+    #[cfg(test)]
+    fn save(&self, base: Offset, synced: u64) -> Option<Vec<u8>> {
         self.block(base, Saved::default(), synced).map(|(bytes, _)| bytes)
     }
 
@@ -338,22 +339,8 @@ impl Index {
         Some((bytes, saved))
     }
 
-    /// Reads what `save` wrote, if it is whole, belongs to the segment at `base` and covers less
-    /// than its `size` bytes. `None` means: rebuild. `trust` leaves all that out ([`Mutant`]).
-    ///
-    /// [`Mutant`]: crate::log::Mutant::TrustIndex
-    pub fn load(
-        bytes: &[u8],
-        base: Offset,
-        size: u64,
-        interval_bytes: u32,
-        trust: bool,
-    ) -> Option<Index> {
-        let index = Index::load_blocks(bytes, base, size, interval_bytes, trust)?;
-        Some(Index { saved: Saved::default(), ..index })
-    }
-
-    /// The same, and remembers where the valid blocks end.
+    /// Reads the saved blocks, as far as they are whole, if they belong to the segment at `base` and cover less than its `size`
+    /// bytes. `None` means: rebuild. `trust` leaves all that out, for [a mutant](crate::log::Mutant::TrustIndex).
     pub(crate) fn load_blocks(
         bytes: &[u8],
         base: Offset,
@@ -407,6 +394,19 @@ impl Index {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Index {
+        fn load(
+            bytes: &[u8],
+            base: Offset,
+            size: u64,
+            interval: u32,
+            trust: bool,
+        ) -> Option<Index> {
+            let index = Index::load_blocks(bytes, base, size, interval, trust)?;
+            Some(Index { saved: Saved::default(), ..index })
+        }
+    }
 
     #[test]
     fn the_smallest_interval_still_reaches_the_end_of_the_largest_segment() {

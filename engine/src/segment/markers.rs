@@ -45,11 +45,11 @@ pub(super) struct Markers {
 }
 
 impl Markers {
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    pub fn push(&mut self, ended: Ended) {
+    pub(super) fn push(&mut self, ended: Ended) {
         if self.len.is_multiple_of(RUN_LEN) {
             self.runs.push((ended.at, self.bytes.len()));
             self.last = (0, 0);
@@ -63,12 +63,12 @@ impl Markers {
     }
 
     /// Those at or after `from`.
-    pub fn since(&self, from: Offset) -> impl Iterator<Item = Ended> {
+    pub(super) fn since(&self, from: Offset) -> impl Iterator<Item = Ended> {
         self.since_run(self.run_of(from)).skip_while(move |ended| ended.at < from)
     }
 
     /// Forgets those at or after `from`.
-    pub fn truncate(&mut self, from: Offset) {
+    pub(super) fn truncate(&mut self, from: Offset) {
         let run = self.run_of(from);
         let Some(&(_, pos)) = self.runs.get(run) else { return };
         let kept: Vec<_> = self.since_run(run).take_while(|ended| ended.at < from).collect();

@@ -59,7 +59,7 @@ pub(crate) enum KnownGaps {
 }
 
 impl KnownGaps {
-    pub fn get(&self) -> Option<&OffsetGaps> {
+    pub(crate) fn get(&self) -> Option<&OffsetGaps> {
         match self {
             KnownGaps::InMemory(gaps) | KnownGaps::Saved(gaps) => Some(gaps),
             KnownGaps::Unloaded | KnownGaps::Unknown => None,
@@ -73,12 +73,12 @@ fn add(crc: u32, pos: u64, base: Offset) -> u32 {
 
 impl Run {
     /// The position of its first batch, and the end of its last header.
-    pub fn bytes(self) -> std::ops::Range<u64> {
+    pub(crate) fn bytes(self) -> std::ops::Range<u64> {
         self.first.get().into()..u64::from(self.last.get()) + HEADER_BYTES as u64
     }
 
     /// Whether `read`, which are its [`Run::bytes`], have the gaps that were noted.
-    pub fn matches(self, read: &[u8]) -> bool {
+    pub(crate) fn matches(self, read: &[u8]) -> bool {
         let (first, last) = (u64::from(self.first.get()), u64::from(self.last.get()));
         let (mut pos, mut expected, mut crc) = (first, None, 0);
         while pos <= last {
@@ -94,14 +94,14 @@ impl Run {
 }
 
 impl OffsetGaps {
-    pub const FOOTER_BYTES: usize = size_of::<Footer>();
+    pub(crate) const FOOTER_BYTES: usize = size_of::<Footer>();
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.runs.is_empty()
     }
 
     /// Notes that the batch at `pos` begins at `base`, later than the previous one ends. Positions only rise.
-    pub fn on_gap(&mut self, pos: u64, base: Offset) {
+    pub(crate) fn on_gap(&mut self, pos: u64, base: Offset) {
         let at = U32::new(u32::try_from(pos).expect("positions have 32 bits"));
         match self.runs.last_mut().filter(|run| pos < u64::from(run.first.get()) + RUN_BYTES) {
             Some(run) => {
@@ -113,13 +113,13 @@ impl OffsetGaps {
     }
 
     /// The run of the batch at `pos`. Without one, that batch follows no gap.
-    pub fn run_at(&self, pos: u64) -> Option<Run> {
+    pub(crate) fn run_at(&self, pos: u64) -> Option<Run> {
         let after = self.runs.partition_point(|run| u64::from(run.first.get()) <= pos);
         self.runs[..after].last().copied().filter(|run| pos <= run.last.get().into())
     }
 
     /// Its stored form, for a segment of `size` bytes at `base`.
-    pub fn encode(&self, base: Offset, size: u64) -> Vec<u8> {
+    pub(crate) fn encode(&self, base: Offset, size: u64) -> Vec<u8> {
         let footer = Footer {
             magic: MAGIC.into(),
             runs: (self.runs.len() as u32).into(),
@@ -129,13 +129,13 @@ impl OffsetGaps {
     }
 
     /// The length of the stored form that ends with `footer`.
-    pub fn stored_bytes(footer: &[u8]) -> Option<usize> {
+    pub(crate) fn stored_bytes(footer: &[u8]) -> Option<usize> {
         let footer = Footer::ref_from_bytes(footer).ok().filter(|it| it.magic.get() == MAGIC)?;
         Some(footer.runs.get() as usize * size_of::<Run>() + Self::FOOTER_BYTES)
     }
 
     /// `None` unless the bytes are whole, and of this segment.
-    pub fn decode(bytes: &[u8], base: Offset, size: u64) -> Option<OffsetGaps> {
+    pub(crate) fn decode(bytes: &[u8], base: Offset, size: u64) -> Option<OffsetGaps> {
         let runs = &bytes[..bytes.len().checked_sub(Self::FOOTER_BYTES)?];
         let gaps = OffsetGaps { runs: <[Run]>::ref_from_bytes(runs).ok()?.to_vec() };
         (gaps.encode(base, size) == bytes).then_some(gaps)

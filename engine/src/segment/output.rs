@@ -34,7 +34,7 @@ pub(crate) struct Output<E: Env> {
 
 impl<E: Env> Output<E> {
     /// Takes over a file whose batches end at `end`. It writes through the page cache until [`Output::bypass_cache`].
-    pub async fn new(
+    pub(crate) async fn new(
         file: E::File,
         end: u64,
         may_be_direct: bool,
@@ -58,25 +58,25 @@ impl<E: Env> Output<E> {
         })
     }
 
-    pub fn is_direct(&self) -> bool {
+    pub(crate) fn is_direct(&self) -> bool {
         self.is_direct.get()
     }
 
     /// Changes to direct I/O, if the store and the file system allow that. Returns whether it has changed.
-    pub fn bypass_cache(&self) -> bool {
+    pub(crate) fn bypass_cache(&self) -> bool {
         let has_changed = self.may_be_direct.take() && self.file.bypass_cache();
         self.is_direct.update(|it| it || has_changed);
         has_changed
     }
 
     /// Appends to `into` the last `len` bytes that were written, or as many as it knows. All before those are durable.
-    pub fn copy_last(&self, len: usize, into: &mut Vec<u8>) {
+    pub(crate) fn copy_last(&self, len: usize, into: &mut Vec<u8>) {
         let last_block = self.last_block.borrow();
         into.extend_from_slice(&last_block[last_block.len().saturating_sub(len)..]);
     }
 
     /// The bytes to reserve behind a write, so that the next ones need not extend the file.
-    pub fn bytes_to_reserve(&self, write: &Range<u64>, now: Instant) -> u64 {
+    pub(crate) fn bytes_to_reserve(&self, write: &Range<u64>, now: Instant) -> u64 {
         let [mut older, mut newer] = self.passed.get();
         if now.since(newer.1) >= RATE_WINDOW / 2 {
             (older, newer) = (newer, (write.start, now));
@@ -92,7 +92,7 @@ impl<E: Env> Output<E> {
     }
 
     /// Writes `parts`, which come from a [tail](super::tail), at the end of the batches.
-    pub async fn write(&self, parts: Vec<Slice>, range: Range<u64>) -> io::Result<()> {
+    pub(crate) async fn write(&self, parts: Vec<Slice>, range: Range<u64>) -> io::Result<()> {
         let mut last_block = self.last_block.borrow().clone();
         if self.is_direct() {
             let pos = range.start - last_block.len() as u64;

@@ -49,11 +49,11 @@ pub(crate) struct SlabState {
 }
 
 impl SlabState {
-    pub fn new(serial: u64, size: usize, backlog: &Rc<Backlog>) -> Rc<SlabState> {
+    pub(crate) fn new(serial: u64, size: usize, backlog: &Rc<Backlog>) -> Rc<SlabState> {
         Rc::new(SlabState { serial, size, dirty_runs: 0.into(), backlog: backlog.clone() })
     }
 
-    pub fn is_dirty(&self) -> bool {
+    pub(crate) fn is_dirty(&self) -> bool {
         self.dirty_runs.get() > 0
     }
 }
@@ -143,18 +143,24 @@ pub(crate) struct Write {
 impl Tail {
     /// Whether the last run takes `len` more bytes. A written one does not if its slab is older than `serial_min`:
     /// that slab would have to stay.
-    pub fn has_room(&self, len: usize, serial_min: u64) -> bool {
+    pub(crate) fn has_room(&self, len: usize, serial_min: u64) -> bool {
         let last = self.runs.back().filter(|it| it.is_dirty || it.slab.serial >= serial_min);
         last.is_some_and(|last| last.buffer.room() >= len)
     }
 
     /// The bytes of the last run, and the slab that it lies in.
-    pub fn last_run(&self) -> Option<(usize, u64)> {
+    pub(crate) fn last_run(&self) -> Option<(usize, u64)> {
         self.runs.back().map(|last| (last.buffer.len(), last.slab.serial))
     }
 
     /// Begins a run for the batch with offset `base` at `pos`.
-    pub fn begin_run(&mut self, pos: u64, base: Offset, buffer: Buffer, slab: Rc<SlabState>) {
+    pub(crate) fn begin_run(
+        &mut self,
+        pos: u64,
+        base: Offset,
+        buffer: Buffer,
+        slab: Rc<SlabState>,
+    ) {
         assert!(self.runs.back().is_none_or(|last| last.end() == pos), "runs follow each other");
         assert_eq!(buffer.as_ptr().addr() % BLOCK_ALIGN, pos as usize % BLOCK_ALIGN);
         let ends = Vec::with_capacity(self.runs.back().map_or(0, |last| last.ends.len()));
@@ -162,7 +168,7 @@ impl Tail {
     }
 
     /// Copies a batch to the end of the last run.
-    pub fn push(&mut self, pos: u64, header: &Header, payload: &[u8]) {
+    pub(crate) fn push(&mut self, pos: u64, header: &Header, payload: &[u8]) {
         let run = self.runs.back_mut().expect("a run was begun");
         assert_eq!(run.end(), pos, "batches follow each other");
         run.buffer.extend(header.as_bytes());
@@ -176,12 +182,12 @@ impl Tail {
     }
 
     /// Where the file's batches end, if it lacks one.
-    pub fn unwritten_from(&self) -> Option<u64> {
+    pub(crate) fn unwritten_from(&self) -> Option<u64> {
         self.unwritten_from
     }
 
     /// The position of its first batch.
-    pub fn start(&self) -> Option<u64> {
+    pub(crate) fn start(&self) -> Option<u64> {
         self.runs.front().map(|first| first.pos)
     }
 
@@ -196,7 +202,7 @@ impl Tail {
 
     /// Begins to [load](prefetch) its last run, or one depth further that run's end and `bytes` of its room.
     #[inline]
-    pub fn prefetch(&self, is_deeper: bool, bytes: usize) {
+    pub(crate) fn prefetch(&self, is_deeper: bool, bytes: usize) {
         match self.runs.back() {
             Some(last) if is_deeper => {
                 last.ends.last().into_iter().for_each(prefetch::value);
@@ -207,7 +213,7 @@ impl Tail {
         }
     }
 
-    pub fn next_write(&self) -> Option<Write> {
+    pub(crate) fn next_write(&self) -> Option<Write> {
         let start = self.unwritten_from?;
         let runs = self.runs_from(start).take(RUNS_MAX);
         let runs = Vec::from_iter(runs.take_while(|run| run.pos < start + WRITE_BYTES_MAX));
@@ -218,7 +224,7 @@ impl Tail {
     }
 
     /// The file has everything below `end`.
-    pub fn on_written(&mut self, end: u64) {
+    pub(crate) fn on_written(&mut self, end: u64) {
         let from = self.unwritten_from.expect("a write had something to write");
         let first = self.runs.partition_point(|run| run.end() <= from);
         let written = self.runs.range_mut(first..).take_while(|run| run.end() <= end);
@@ -227,13 +233,13 @@ impl Tail {
     }
 
     /// The offset after its last batch in a slab, if it still has one there.
-    pub fn end_in(&self, serial: u64) -> Option<Offset> {
+    pub(crate) fn end_in(&self, serial: u64) -> Option<Offset> {
         let newer = self.runs.partition_point(|run| run.slab.serial <= serial);
         self.runs.get(newer.checked_sub(1)?).map(|run| run.next)
     }
 
     /// Drops its runs in a slab, and all before them.
-    pub fn evict(&mut self, serial: u64) {
+    pub(crate) fn evict(&mut self, serial: u64) {
         while let Some(run) = self.runs.pop_front_if(|first| first.slab.serial <= serial) {
             assert!(!run.is_dirty, "only written batches leave the cache");
         }
@@ -243,13 +249,13 @@ impl Tail {
     }
 
     /// The bytes at those positions of `range` that it has.
-    pub fn bytes(&self, range: Range<u64>) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn bytes(&self, range: Range<u64>) -> impl Iterator<Item = &[u8]> {
         let runs = self.runs_from(range.start).take_while(move |run| run.pos < range.end);
         runs.map(move |run| &run.buffer[run.within(&range)])
     }
 
     /// The positions and the end offset of each batch that reaches `from`.
-    pub fn batches(&self, from: Offset) -> impl Iterator<Item = (Range<u64>, Offset)> {
+    pub(crate) fn batches(&self, from: Offset) -> impl Iterator<Item = (Range<u64>, Offset)> {
         self.runs_reaching(from).flat_map(move |run| {
             let (at, mut start) = run.find(from);
             run.ends[at..].iter().map(move |&(end, delta)| {
@@ -260,7 +266,7 @@ impl Tail {
     }
 
     /// Whether it has the batch that holds `from`.
-    pub fn has(&self, from: Offset) -> bool {
+    pub(crate) fn has(&self, from: Offset) -> bool {
         let has_begun = |run: &Run| run.base <= from;
         self.runs.back().is_some_and(|last| {
             from < last.next && (has_begun(last) || self.runs.front().is_some_and(has_begun))
@@ -269,7 +275,7 @@ impl Tail {
 
     /// Gives `take` the batches from the one that holds `from` on, within `limit`: run by run, each time with
     /// the offset after them. It must have that batch.
-    pub fn read(&self, from: Offset, limit: Limit, mut take: impl FnMut(Slice, Offset)) {
+    pub(crate) fn read(&self, from: Offset, limit: Limit, mut take: impl FnMut(Slice, Offset)) {
         let (mut left, mut is_owed) = (limit.bytes_max, limit.at_least_one);
         for run in self.runs_reaching(from).take(RUNS_MAX) {
             let (at, start) = run.find(from);

@@ -15,12 +15,12 @@ pub(super) struct Waiters {
 
 impl Waiters {
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.inline.is_none() && self.others.is_empty()
     }
 
     /// Adds a waiter, or updates its waker.
-    pub fn register(&mut self, key: Key, waker: &Waker) {
+    pub(super) fn register(&mut self, key: Key, waker: &Waker) {
         match &mut self.inline {
             Some((known, its)) if *known == key => its.clone_from(waker),
             None if self.others.is_empty() => self.inline = Some((key, waker.clone())),
@@ -28,14 +28,14 @@ impl Waiters {
         }
     }
 
-    pub fn remove(&mut self, key: Key) {
+    pub(super) fn remove(&mut self, key: Key) {
         if self.inline.take_if(|(known, _)| *known == key).is_none() && !self.others.is_empty() {
             self.others.remove(&key);
         }
     }
 
     /// Takes the first waiter, if `value` is enough for it.
-    pub fn pop_reached(&mut self, value: u64) -> Option<Waker> {
+    pub(super) fn pop_reached(&mut self, value: u64) -> Option<Waker> {
         let other = self.others.first_entry().filter(|it| it.key().0 <= value);
         let is_first = |key: &Key| key.0 <= value && other.as_ref().is_none_or(|it| key < it.key());
         match self.inline.take_if(|(key, _)| is_first(key)) {

@@ -40,7 +40,7 @@ enum Stage {
 }
 
 impl Proposal {
-    pub fn members(&self) -> impl Iterator<Item = BrokerId> + '_ {
+    pub(super) fn members(&self) -> impl Iterator<Item = BrokerId> + '_ {
         self.isr.iter().map(|&(id, _)| id)
     }
 }

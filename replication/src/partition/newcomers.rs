@@ -48,23 +48,23 @@ struct Newcomer {
 pub(super) struct DetachedNewcomers(Vec<(Producer, Instant, Offset)>, Offset);
 
 impl Newcomers {
-    pub fn detach(self) -> DetachedNewcomers {
+    pub(super) fn detach(self) -> DetachedNewcomers {
         let all = self.all.into_iter().map(|it| (it.began, it.came, it.since));
         DetachedNewcomers(all.collect(), self.end)
     }
 
-    pub fn attach(&mut self, DetachedNewcomers(all, end): DetachedNewcomers) {
+    pub(super) fn attach(&mut self, DetachedNewcomers(all, end): DetachedNewcomers) {
         let new =
             |(began, came, since)| Newcomer { began, came, since, _counted: self.of_shard.clone() };
         (self.all, self.end) = (all.into_iter().map(new).collect(), end);
     }
 
-    pub fn new(of_shard: Rc<()>) -> Newcomers {
+    pub(super) fn new(of_shard: Rc<()>) -> Newcomers {
         Newcomers { all: VecDeque::new(), of_shard, end: Offset::ZERO }
     }
 
     /// Takes note of the log's state. Call it before each batch, and after a truncation.
-    pub fn follow(&mut self, log: &Producers) {
+    pub(super) fn follow(&mut self, log: &Producers) {
         if log.end() < std::mem::replace(&mut self.end, log.end()) {
             self.all.iter_mut().for_each(|it| it.since = it.since.min(log.end()));
         }
@@ -72,20 +72,20 @@ impl Newcomers {
     }
 
     /// Forgets those that are too old, and frees their memory.
-    pub fn expire(&mut self, now: Instant) {
+    pub(super) fn expire(&mut self, now: Instant) {
         while self.all.pop_front_if(|first| now.since(first.came) > NEWCOMER_AGE_MAX).is_some() {}
         self.all.shrink_to(4 * self.all.len());
     }
 
     /// Notes a pending batch of a producer that the log does not know. Later ones may overtake it.
-    pub fn note(&mut self, producer: Producer, now: Instant) {
+    pub(super) fn note(&mut self, producer: Producer, now: Instant) {
         // If the batch is not the producer's first, the append reports that.
         let _ = self.admit(producer, now);
     }
 
     /// Checks a batch that arrived at `now` from a producer that the log does not know. Refuses it
     /// if the producer began with an earlier batch.
-    pub fn admit(&mut self, producer: Producer, now: Instant) -> Result<(), ProducerError> {
+    pub(super) fn admit(&mut self, producer: Producer, now: Instant) -> Result<(), ProducerError> {
         let Producer { id, epoch, base_sequence: Some(found) } = producer else { return Ok(()) };
         self.expire(now);
         let Some(known) = self.all.iter_mut().find(|known| known.began.id == id) else {

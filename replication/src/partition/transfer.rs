@@ -24,7 +24,6 @@ pub(super) enum Transit {
 }
 
 /// A partition between two shards.
-#[doc(hidden)]
 pub struct DetachedPartition {
     me: BrokerId,
     log: DetachedLog,
@@ -37,7 +36,6 @@ pub struct DetachedPartition {
     verifications: Verifications,
 }
 
-#[doc(hidden)]
 impl<E: Env> Partition<E> {
     /// Whether all its acks=all batches are committed. A ticket's watches stay behind.
     pub fn has_kept_promises(&self) -> bool {

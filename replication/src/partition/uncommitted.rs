@@ -24,7 +24,7 @@ pub(super) struct OfShard {
 }
 
 impl OfShard {
-    pub fn new(mib_of_broker: Arc<AtomicU64>) -> OfShard {
+    pub(super) fn new(mib_of_broker: Arc<AtomicU64>) -> OfShard {
         OfShard { bytes: Cell::new(0), mib_of_broker }
     }
 
@@ -45,14 +45,14 @@ pub(super) struct Uncommitted {
 }
 
 impl Uncommitted {
-    pub fn new(of_shard: Rc<OfShard>) -> Uncommitted {
+    pub(super) fn new(of_shard: Rc<OfShard>) -> Uncommitted {
         Uncommitted { bytes: Cell::new(0), high_watermark: Cell::new(Offset::ZERO), of_shard }
     }
 
     /// Whether another batch may follow. The partition's own bytes count once more, so that the one
     /// that is furthest ahead stops first. A partition that `is_followed` by enough replicas may always
     /// have one batch under way: the backlog of others is not its fault.
-    pub fn fits(&self, free_bytes: u64, is_followed: impl FnOnce() -> bool) -> bool {
+    pub(super) fn fits(&self, free_bytes: u64, is_followed: impl FnOnce() -> bool) -> bool {
         let of_broker = self.of_shard.mib_of_broker.load(Ordering::Relaxed) << 20;
         match self.bytes.get() {
             own if own <= free_bytes / SMALL_PART => {
@@ -62,16 +62,16 @@ impl Uncommitted {
         }
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.bytes.get()
     }
 
-    pub fn on_append(&self, bytes: usize) {
+    pub(super) fn on_append(&self, bytes: usize) {
         self.set(self.bytes.get() + bytes as u64);
     }
 
     /// Takes all offsets below `end` to be equally large.
-    pub fn on_watermark(&self, high_watermark: Offset, end: Offset) {
+    pub(super) fn on_watermark(&self, high_watermark: Offset, end: Offset) {
         let before = self.high_watermark.replace(high_watermark);
         if self.bytes.get() > 0 {
             let above = |offset: Offset| u128::from(end.value().saturating_sub(offset.value()));
@@ -81,7 +81,7 @@ impl Uncommitted {
     }
 
     /// This broker does not lead any more.
-    pub fn clear(&self) {
+    pub(super) fn clear(&self) {
         self.set(0);
     }
 

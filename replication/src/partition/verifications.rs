@@ -14,7 +14,7 @@ use engine::ids::{LeaderEpoch, ProducerEpoch, ProducerId};
 /// Most verifications that one partition remembers. The partition does not learn when a coordinator
 /// refuses one or a client leaves, so at the limit it drops the older half. A batch whose
 /// verification was dropped is retried.
-pub const VERIFICATIONS_MAX: usize = 10_000;
+pub(crate) const VERIFICATIONS_MAX: usize = 10_000;
 
 /// The right to begin a transaction, once its coordinator has confirmed it. Worth nothing after a
 /// marker of the producer, or in another leader epoch.
@@ -50,7 +50,7 @@ pub(super) struct Verifications {
 
 impl Verifications {
     /// Begins a verification, or joins the one in progress.
-    pub fn begin(
+    pub(super) fn begin(
         &mut self,
         id: ProducerId,
         epoch: ProducerEpoch,
@@ -70,34 +70,34 @@ impl Verifications {
     }
 
     /// Whether a guard still holds for a producer.
-    pub fn holds(&self, id: ProducerId, epoch: ProducerEpoch, guard: Guard) -> bool {
+    pub(super) fn holds(&self, id: ProducerId, epoch: ProducerEpoch, guard: Guard) -> bool {
         self.pending.get(&(id, epoch)).is_some_and(|known| known.number == guard.number)
     }
 
     /// Whether a guard is old enough to have been evicted, if it was still valid then.
-    pub fn is_displaced(&self, guard: Guard) -> bool {
+    pub(super) fn is_displaced(&self, guard: Guard) -> bool {
         guard.number <= self.displaced
     }
 
     /// The transaction has ended: voids this producer's guards up to `epoch`.
-    pub fn end(&mut self, id: ProducerId, epoch: ProducerEpoch) {
+    pub(super) fn end(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         let ended = (id, ProducerEpoch(i16::MIN))..=(id, epoch);
         self.pending.extract_if(ended, |_, _| true).for_each(drop);
     }
 
     /// How many are remembered.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.pending.len()
     }
 
     /// Evicts all of them.
-    pub fn displace(&mut self) {
+    pub(super) fn displace(&mut self) {
         self.displaced = self.count;
         self.pending.clear();
     }
 
     /// The leader epoch has ended.
-    pub fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.pending.clear();
     }
 }

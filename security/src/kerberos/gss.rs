@@ -144,7 +144,7 @@ fn call(function: impl FnOnce(&Functions, &mut u32) -> u32) -> Result<bool, Stri
 }
 
 /// The `default_realm` of `krb5.conf`; empty if it has none.
-pub fn default_realm() -> Result<String, String> {
+pub(super) fn default_realm() -> Result<String, String> {
     let library = library()?;
     let mut context = null_mut();
     let mut realm = null_mut();
@@ -164,14 +164,14 @@ pub fn default_realm() -> Result<String, String> {
 }
 
 /// The name of a principal or a service.
-pub struct Name(Handle);
+pub(super) struct Name(Handle);
 
 impl Name {
-    pub fn principal(text: &str) -> Result<Name, String> {
+    pub(super) fn principal(text: &str) -> Result<Name, String> {
         Name::import(text, PRINCIPAL_NAME)
     }
 
-    pub fn host_based(service: &str, host: &str) -> Result<Name, String> {
+    pub(super) fn host_based(service: &str, host: &str) -> Result<Name, String> {
         if host.is_empty() {
             return Err("GSSAPI needs the server's host name".into());
         }
@@ -205,14 +205,17 @@ impl Drop for Name {
 }
 
 /// A keytab or a cache of tickets, for Kerberos and no other mechanism.
-pub struct Credential(Handle);
+pub(super) struct Credential(Handle);
 
 impl Credential {
-    pub fn to_accept(name: Option<&Name>, keytab: Option<&str>) -> Result<Credential, String> {
+    pub(super) fn to_accept(
+        name: Option<&Name>,
+        keytab: Option<&str>,
+    ) -> Result<Credential, String> {
         Credential::acquire(name, ACCEPT, &[(c"keytab", keytab)])
     }
 
-    pub fn to_initiate(
+    pub(super) fn to_initiate(
         name: Option<&Name>,
         keytab: Option<&str>,
         cache: Option<&str>,
@@ -261,10 +264,10 @@ impl Drop for Credential {
 }
 
 /// A token for the server, and whether the context is established.
-pub type Initiated = Result<(Vec<u8>, bool), String>;
+pub(super) type Initiated = Result<(Vec<u8>, bool), String>;
 
 /// The security context of one exchange.
-pub struct Context(Handle);
+pub(super) struct Context(Handle);
 
 // SAFETY: a context may move between threads, and `&mut self` keeps two from using it at once.
 unsafe impl Send for Context {}
@@ -272,12 +275,12 @@ unsafe impl Send for Context {}
 unsafe impl Sync for Context {}
 
 impl Context {
-    pub fn new() -> Context {
+    pub(super) fn new() -> Context {
         Context(null_mut())
     }
 
     /// The token for the client, and the client's name once the context is established.
-    pub fn accept(
+    pub(super) fn accept(
         &mut self,
         credential: &Credential,
         token: &[u8],
@@ -308,7 +311,12 @@ impl Context {
     }
 
     /// The server has to prove its identity, too.
-    pub fn initiate(&mut self, credential: &Credential, server: &Name, token: &[u8]) -> Initiated {
+    pub(super) fn initiate(
+        &mut self,
+        credential: &Credential,
+        server: &Name,
+        token: &[u8],
+    ) -> Initiated {
         let mut reply = Output::new();
         // SAFETY: all pointers are to live values, or are null where that is allowed.
         let is_established = call(|library, minor| unsafe {
@@ -332,7 +340,7 @@ impl Context {
     }
 
     /// Signs a message, without encrypting it.
-    pub fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, String> {
         let mut token = Output::new();
         // SAFETY: all pointers are to live values, or are null where that is allowed.
         call(|library, minor| unsafe {
@@ -342,7 +350,7 @@ impl Context {
     }
 
     /// The message of a token whose signature is good.
-    pub fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, String> {
         // The library may rotate the token where it lies.
         let mut copy = token.to_vec();
         let token = Input(copy.len(), copy.as_mut_ptr().cast_const(), PhantomData);

@@ -8,7 +8,7 @@ use crate::sasl::quoted;
 use crate::settings::items;
 
 /// The rules, in their order; `None` is `DEFAULT`.
-pub struct Rules(Vec<Option<Rule>>);
+pub(crate) struct Rules(Vec<Option<Rule>>);
 
 struct Rule {
     components: usize,
@@ -21,13 +21,13 @@ struct Rule {
 }
 
 impl Rules {
-    pub fn parse(text: &str) -> Result<Rules, String> {
+    pub(crate) fn parse(text: &str) -> Result<Rules, String> {
         let rule = |text| (text != "DEFAULT").then(|| Rule::parse(text)).transpose();
         items(text).map(rule).collect::<Result<_, _>>().map(Rules)
     }
 
     /// The user's name by the first rule that applies.
-    pub fn apply(&self, principal: &str, default_realm: &str) -> Result<String, String> {
+    pub(crate) fn apply(&self, principal: &str, default_realm: &str) -> Result<String, String> {
         let refuse = |why: &str| format!("the principal {} {why}", quoted(principal));
         let (name, realm) = principal.split_once('@').unwrap_or((principal, default_realm));
         let parts: Vec<&str> = [realm].into_iter().chain(name.split('/')).collect();

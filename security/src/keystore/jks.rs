@@ -15,7 +15,7 @@ use super::{Bytes, Store, WRONG_STORE_PASSWORD};
 const KEY_ENTRY: u32 = 1;
 const TRUSTED_ENTRY: u32 = 2;
 
-pub fn read(bytes: &[u8], password: Option<&str>) -> Result<Store, String> {
+pub(super) fn read(bytes: &[u8], password: Option<&str>) -> Result<Store, String> {
     let mut reader = Reader(bytes);
     let store = reader.store().ok_or("the JKS is damaged")?;
     let content = &bytes[..bytes.len() - reader.0.len()];
@@ -27,7 +27,7 @@ pub fn read(bytes: &[u8], password: Option<&str>) -> Result<Store, String> {
 }
 
 /// Opens a key: a salt, the key XOR a chain of digests, and a digest of the key.
-pub fn unprotect(sealed: &[u8], password: &str) -> Option<Bytes> {
+pub(super) fn unprotect(sealed: &[u8], password: &str) -> Option<Bytes> {
     let (salt, rest) = sealed.split_at_checked(SHA1_OUTPUT_LEN)?;
     let (encrypted, digest) = rest.split_last_chunk::<SHA1_OUTPUT_LEN>()?;
     let mut key = Bytes::new(encrypted.to_vec());

@@ -19,7 +19,7 @@ use x509_cert::spki::AlgorithmIdentifierOwned as Algorithm;
 use super::{Bytes, WRONG_STORE_PASSWORD, damaged, jks};
 
 /// Most iterations of a key derivation, so that a damaged file does not hold up the start.
-pub const DERIVATION_ITERATIONS_MAX: u32 = 5_000_000;
+pub(crate) const DERIVATION_ITERATIONS_MAX: u32 = 5_000_000;
 
 const WRONG_PASSWORD: &str = "the password is wrong or missing";
 
@@ -36,13 +36,17 @@ type Open = fn(&[u8], &[u8], &[u8]) -> Option<Bytes>;
 type Derive = fn(&[u8], &[u8], Pkcs12KeyType, i32, usize) -> Vec<u8>;
 
 /// Decrypts an EncryptedPrivateKeyInfo (RFC 5958).
-pub fn decrypt_key(key: &[u8], password: &str) -> Result<Bytes, String> {
+pub(crate) fn decrypt_key(key: &[u8], password: &str) -> Result<Bytes, String> {
     let key = EncryptedPrivateKeyInfo::from_der(key).map_err(damaged)?;
     decrypt(&key.encryption_algorithm, key.encrypted_data.as_bytes(), password)
 }
 
 /// Decrypts one element of DER.
-pub fn decrypt(algorithm: &Algorithm, sealed: &[u8], password: &str) -> Result<Bytes, String> {
+pub(crate) fn decrypt(
+    algorithm: &Algorithm,
+    sealed: &[u8],
+    password: &str,
+) -> Result<Bytes, String> {
     let (open, key_len): (Open, _) = match algorithm.oid.to_string().as_str() {
         "1.2.840.113549.1.5.13" => return pbes2(&parameters(algorithm)?, sealed, password),
         "1.3.6.1.4.1.42.2.17.1.1" => {
@@ -86,7 +90,7 @@ fn pbes2(scheme: &Pbes2Params, sealed: &[u8], password: &str) -> Result<Bytes, S
 }
 
 /// Checks the integrity of a PKCS12 store.
-pub fn verify(mac: &MacData, content: &[u8], password: &str) -> Result<(), String> {
+pub(crate) fn verify(mac: &MacData, content: &[u8], password: &str) -> Result<(), String> {
     let (algorithm, kdf): (_, Derive) = match mac.mac.algorithm.oid.to_string().as_str() {
         "1.3.14.3.2.26" => (hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, derive_key::<Sha1>),
         "2.16.840.1.101.3.4.2.1" => (hmac::HMAC_SHA256, derive_key::<Sha256>),
@@ -108,7 +112,7 @@ fn unknown(oid: impl std::fmt::Display) -> String {
     format!("its algorithm {oid} is not supported; write it anew with AES-256-CBC and SHA-256")
 }
 
-pub fn iterations(count: u32) -> Result<NonZeroU32, String> {
+pub(crate) fn iterations(count: u32) -> Result<NonZeroU32, String> {
     let legal = NonZeroU32::new(count).filter(|_| count <= DERIVATION_ITERATIONS_MAX);
     legal.ok_or_else(|| format!("{count} iterations are not 1 to {DERIVATION_ITERATIONS_MAX}"))
 }

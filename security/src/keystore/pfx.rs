@@ -16,7 +16,7 @@ const DATA: Oid = Oid::new_unwrap("1.2.840.113549.1.7.1");
 const OF_ENTRIES: [Oid; 2] =
     [Oid::new_unwrap("1.2.840.113549.1.9.21"), Oid::new_unwrap("2.16.840.1.113894.746875.1.1")];
 
-pub fn read(bytes: &[u8], password: Option<&str>) -> Result<Store, String> {
+pub(super) fn read(bytes: &[u8], password: Option<&str>) -> Result<Store, String> {
     // Bytes behind the store do no harm.
     let pfx = SliceReader::new(bytes)
         .and_then(|mut reader| Pfx::decode(&mut reader))

@@ -17,7 +17,11 @@ fn shake(server: &Security, client: &str, host: &str) -> Result<Connection, Stri
 }
 
 /// The server's end of a finished handshake.
-pub fn connect(server: &Security, client: &Connector, host: &str) -> Result<Connection, String> {
+pub(super) fn connect(
+    server: &Security,
+    client: &Connector,
+    host: &str,
+) -> Result<Connection, String> {
     let mut from = client.tls(host).unwrap().unwrap();
     let mut to = server.acceptor("L").tls().unwrap().unwrap();
     for _ in 0..6 {

@@ -16,7 +16,7 @@ pub(super) struct Arrivals(Vec<(Offset, Instant)>);
 
 impl Arrivals {
     /// The records from `frontier` up to `end` wait.
-    pub fn note(&mut self, frontier: Offset, end: Offset, now: Instant) {
+    pub(super) fn note(&mut self, frontier: Offset, end: Offset, now: Instant) {
         self.0.retain(|(until, _)| *until > frontier);
         if self.0.last().map_or(frontier, |last| last.0) >= end {
             return;
@@ -30,7 +30,7 @@ impl Arrivals {
     }
 
     /// For how long the record at `frontier` has waited.
-    pub fn waited(&self, frontier: Offset, now: Instant) -> Duration {
+    pub(super) fn waited(&self, frontier: Offset, now: Instant) -> Duration {
         self.0
             .iter()
             .find(|(until, _)| *until > frontier)

@@ -70,7 +70,6 @@ impl Archive {
     }
 
     /// Checks that this broker's bucket has those of a partition's `offsets` that its present entry covers.
-    #[doc(hidden)]
     pub async fn has_stored(
         &self,
         id: TopicPartition,

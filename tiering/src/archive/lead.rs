@@ -33,14 +33,14 @@ pub(super) struct Leading {
 
 impl Leading {
     /// Gives up the uploads that no entry covers.
-    pub fn drop_staged(&mut self, job: &Job) {
+    pub(super) fn drop_staged(&mut self, job: &Job) {
         let version = self.staged.take().map(|staged| staged.version);
         self.sweeping.has_orphans |=
             version.is_some() && version == job.tier().map(|it| it.version);
     }
 
     /// The offsets of its replica, unless the leadership has ended.
-    pub fn standing(&self, job: &Job) -> Result<Standing, String> {
+    pub(super) fn standing(&self, job: &Job) -> Result<Standing, String> {
         let standing = job.replica.standing().filter(|it| it.leads == Some(self.epoch));
         let standing = standing.ok_or("the leader epoch is over")?;
         match is_active(TierMutant::UploadsUndecided) {

@@ -59,7 +59,7 @@ pub(super) struct Objects<'a> {
 
 impl Objects<'_> {
     /// The next object, without a step.
-    pub async fn peek(&mut self) -> Result<Option<&Object>, Fault> {
+    pub(super) async fn peek(&mut self) -> Result<Option<&Object>, Fault> {
         self.part = match self.root.pages_from(self.at).first() {
             Some(page) => self.archive.manifest(self.id, self.version, &page.key, None).await?,
             None => self.root.clone(),
@@ -67,7 +67,7 @@ impl Objects<'_> {
         Ok(self.part.objects_from(self.at).first())
     }
 
-    pub async fn next(&mut self) -> Result<Option<&Object>, Fault> {
+    pub(super) async fn next(&mut self) -> Result<Option<&Object>, Fault> {
         let from = self.at;
         self.at = self.peek().await?.map_or(from, Object::end);
         self.archive.host.maybe_yield().await;

@@ -147,18 +147,18 @@ impl Cache {
         keys.into_iter().for_each(|key| self.remove(key));
     }
 
-    pub fn forget(&self, id: TopicPartition) {
+    pub(super) fn forget(&self, id: TopicPartition) {
         if self.next(id, Offset::ZERO, |_, _| ()).is_some() {
             self.remove_if(|of, _| of == id);
         }
     }
 
-    pub fn expire(&self, now: Instant) {
+    pub(super) fn expire(&self, now: Instant) {
         self.remove_if(|_, run| now.since(run.used) > KEPT_FOR);
     }
 
     /// Marks the run that answers `from` as needed no more, unless a reader has begun with it.
-    pub fn release(&self, id: TopicPartition, from: Offset) {
+    pub(super) fn release(&self, id: TopicPartition, from: Offset) {
         self.next(id, from, |_, run| {
             if run.usage == Use::Wanted && run.blocks.is_some() {
                 run.usage = Use::Consumed;

@@ -43,24 +43,24 @@ enum Phase {
 }
 
 impl Rivals {
-    pub fn is_owner(&self) -> bool {
+    pub(super) fn is_owner(&self) -> bool {
         self.phase == Phase::Owner
     }
 
     /// Whether this process needs a mark for an original to answer.
-    pub fn is_announcing(&self) -> bool {
+    pub(super) fn is_announcing(&self) -> bool {
         matches!(self.phase, Phase::Unannounced | Phase::Announced(_))
     }
 
     /// Its mark is in the bucket.
-    pub fn on_marked(&mut self, now: Instant) {
+    pub(super) fn on_marked(&mut self, now: Instant) {
         if self.phase == Phase::Unannounced {
             self.phase = Phase::Announced(now);
         }
     }
 
     /// The bucket is read-only. An operator who lifts that overrules all that was found before.
-    pub fn on_read_only(&mut self, listed: &[String]) {
+    pub(super) fn on_read_only(&mut self, listed: &[String]) {
         self.phase = Phase::Unannounced;
         self.settled = listed.iter().filter(|key| key.ends_with(".copy")).cloned().collect();
     }

@@ -59,18 +59,18 @@ pub(super) struct Sweeping {
 
 impl Sweeping {
     /// An object is about to be put.
-    pub fn on_put(&mut self, key: &str) {
+    pub(super) fn on_put(&mut self, key: &str) {
         if let Some(known) = &mut self.known {
             known.insert(key.into());
         }
     }
 
     /// Something has failed. The keys of failed puts would pile up during an outage.
-    pub fn forget_keys(&mut self) {
+    pub(super) fn forget_keys(&mut self) {
         self.known = None;
     }
 
-    pub fn sealed_tag(&self) -> Option<Offset> {
+    pub(super) fn sealed_tag(&self) -> Option<Offset> {
         self.sealed.as_ref().map(|it| it.tag)
     }
 }

@@ -10,7 +10,6 @@ use super::lead::Leading;
 use super::{Archive, Job};
 
 /// The memory of a replica's rounds, between two shards.
-#[doc(hidden)]
 pub struct DetachedJob {
     arrivals: Arrivals,
     position: (Offset, Offset, u64),
@@ -22,7 +21,6 @@ pub struct DetachedJob {
     pause: (Instant, u32),
 }
 
-#[doc(hidden)]
 impl Archive {
     /// Begins no round for a replica before `until`. Returns whether none runs.
     pub fn wind_down(&self, id: TopicPartition, until: Instant) -> bool {

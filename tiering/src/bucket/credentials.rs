@@ -52,7 +52,7 @@ struct Newest {
 }
 
 impl Signer {
-    pub fn new(keys: &AccessKeys, file: Option<CredentialsFile>) -> Result<Signer, String> {
+    pub(super) fn new(keys: &AccessKeys, file: Option<CredentialsFile>) -> Result<Signer, String> {
         let of_file = file.as_ref().map(|file| (file.read)(&file.path)).transpose()?;
         let credentials = credentials_of(of_file.as_ref().unwrap_or(keys));
         let newest = Newest { credentials, read_at: Instant::now(), failure: None };
@@ -60,7 +60,7 @@ impl Signer {
     }
 
     /// The keys for a request, and why they are not those of the file, if they are not. The file may be half written.
-    pub fn credentials(&self) -> (Arc<Credentials>, Option<String>) {
+    pub(super) fn credentials(&self) -> (Arc<Credentials>, Option<String>) {
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(file) = self.file.as_ref().filter(|_| newest.read_at.elapsed() >= FRESH_FOR) {
             let read = (file.read)(&file.path);

@@ -43,16 +43,12 @@ pub struct S3Settings {
     /// The longest time in which a request makes no progress.
     pub timeout: Duration,
     /// The token of a temporary key; empty otherwise.
-    #[doc(hidden)]
     pub session_token: Secret,
     /// It stands in for the key above.
-    #[doc(hidden)]
     pub credentials_file: Option<CredentialsFile>,
     /// The encryption that the server is asked for, such as `AES256`; empty: none.
-    #[doc(hidden)]
     pub encryption: String,
     /// The key for `aws:kms`; empty: the server's default.
-    #[doc(hidden)]
     pub kms_key_id: String,
 }
 
@@ -115,7 +111,7 @@ impl Blocking for S3 {
 }
 
 impl S3 {
-    pub fn new(settings: &S3Settings) -> Result<S3, String> {
+    pub(super) fn new(settings: &S3Settings) -> Result<S3, String> {
         let bucket = settings.address()?;
         let host = bucket.base_url().host_str().unwrap_or_default();
         let agent =

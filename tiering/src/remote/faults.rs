@@ -44,7 +44,7 @@ pub(super) struct Faults {
 
 impl Faults {
     /// One for each cause of failed requests, for each bad object, and for each topic that is held up.
-    pub fn all(&self) -> Vec<Fault> {
+    pub(super) fn all(&self) -> Vec<Fault> {
         let of_requests = self.by_kind.iter().flatten().map(|(fault, _)| (fault.cause, fault));
         let others = self.by_key.values().map(|it| &it.0).chain(self.ahead.values().flatten());
         let all = BTreeMap::from_iter(of_requests).into_values().chain(others);
@@ -56,7 +56,7 @@ impl Faults {
     }
 
     /// Whether requests of this kind fail for another reason than their number.
-    pub fn fails(&self, kind: usize) -> bool {
+    pub(super) fn fails(&self, kind: usize) -> bool {
         self.by_kind[kind].as_ref().is_some_and(|(fault, _)| fault.cause != Cause::Throttled)
     }
 
@@ -65,14 +65,19 @@ impl Faults {
         kind != Operation::GET || self.by_kind[kind].is_none() || self.failed_dir == dir
     }
 
-    pub fn on_attempt(&mut self, (kind, dir): (usize, &str), now: Instant) {
+    pub(super) fn on_attempt(&mut self, (kind, dir): (usize, &str), now: Instant) {
         if self.concerns(kind, dir) {
             self.tried[kind] = now;
         }
     }
 
     /// Notes how a request has ended. A bad object shows that the server works; only its reader knows whether it matters.
-    pub fn on_end(&mut self, (kind, dir): (usize, &str), fault: Option<&Fault>, now: Instant) {
+    pub(super) fn on_end(
+        &mut self,
+        (kind, dir): (usize, &str),
+        fault: Option<&Fault>,
+        now: Instant,
+    ) {
         self.on_attempt((kind, dir), now);
         if let Some(fault) = fault.filter(|it| !it.cause.is_of_object()) {
             if self.by_kind.iter().flatten().all(|(known, _)| known.cause != fault.cause) {
@@ -95,7 +100,7 @@ impl Faults {
     }
 
     /// Returns whether there is room for the note.
-    pub fn on_bad_object(&mut self, key: &str, fault: &Fault, need: Need) -> bool {
+    pub(super) fn on_bad_object(&mut self, key: &str, fault: &Fault, need: Need) -> bool {
         let has_room = self.by_key.len() < BAD_OBJECTS_MAX || self.by_key.contains_key(key);
         if has_room && self.by_key.insert(key.into(), (fault.clone(), need)).is_none() {
             tracing::error!(%fault, "an object in the bucket is bad");
@@ -103,7 +108,7 @@ impl Faults {
         has_room
     }
 
-    pub fn on_good_object(&mut self, key: &str) {
+    pub(super) fn on_good_object(&mut self, key: &str) {
         self.by_key.retain(|bad, _| bad != key && bad.split_once('#').is_none_or(|it| it.0 != key));
     }
 }

@@ -70,7 +70,7 @@ pub(super) struct Mount {
 }
 
 impl Device {
-    pub fn new(shared: &SharedDevice, shard: usize) -> Device {
+    pub(super) fn new(shared: &SharedDevice, shard: usize) -> Device {
         let [writes, flushes, reads, metadata] =
             shared.users.each_ref().map(|it| Quota::new(it, shard));
         Device {
@@ -89,17 +89,17 @@ impl Device {
     }
 
     /// Its scheduler, if long reads have to give way to syncs.
-    pub fn pacer(&self, now: Instant) -> Option<Arc<IoScheduler>> {
+    pub(super) fn pacer(&self, now: Instant) -> Option<Arc<IoScheduler>> {
         self.scheduler.borrow().as_ref().filter(|it| it.is_syncing(now)).cloned()
     }
 
     /// Whether the caller's is the only direct write with a permit, and the first since the queue has had room.
-    pub fn take_room(&self, now: Instant) -> bool {
+    pub(super) fn take_room(&self, now: Instant) -> bool {
         now < self.room_until.replace(Instant::ZERO) && Rc::strong_count(&self.writing) <= 2
     }
 
     /// Runs a call on names or lengths on one of the device's threads.
-    pub async fn run<T: Send + 'static>(
+    pub(super) async fn run<T: Send + 'static>(
         &self,
         now: Instant,
         call: impl FnOnce() -> T + Send + 'static,
@@ -109,12 +109,12 @@ impl Device {
     }
 
     /// Whether its file system answers for known files from memory.
-    pub fn is_local(&self) -> bool {
+    pub(super) fn is_local(&self) -> bool {
         self.mount.get().is_some_and(|mount| LOCAL.contains(&mount.kind))
     }
 
     /// The space of a log directory. A file system that may have to ask a server gives its previous answer.
-    pub fn space(&self) -> Option<io::Result<Space>> {
+    pub(super) fn space(&self) -> Option<io::Result<Space>> {
         let mount = self.mount.get()?;
         if self.is_local() {
             return Some(mount.sample());
@@ -130,17 +130,17 @@ impl Device {
 
 impl Mount {
     /// On a blocking thread.
-    pub fn open(path: &Path) -> io::Result<Mount> {
+    pub(super) fn open(path: &Path) -> io::Result<Mount> {
         let dir = File::open(path)?;
         let kind = statfs::fstatfs(&dir)?.filesystem_type();
         Ok(Mount { sampled: space_of(&fstatvfs(&dir)?).into(), dir, kind })
     }
 
-    pub fn is_syncfs_reliable(&self) -> bool {
+    pub(super) fn is_syncfs_reliable(&self) -> bool {
         is_syncfs_reliable(self.kind, super::kernel())
     }
 
-    pub fn prefers_direct_io(&self) -> bool {
+    pub(super) fn prefers_direct_io(&self) -> bool {
         !BUFFERED.contains(&self.kind)
     }
 

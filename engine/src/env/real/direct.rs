@@ -27,7 +27,7 @@ pub(super) struct DirectRead {
 impl DirectRead {
     /// `None` if the file system has no direct I/O, or could make the shard wait for the descriptor. `buffer` has room for
     /// the [blocks](paced::blocks) of the range.
-    pub fn new(
+    pub(super) fn new(
         env: &RealEnv,
         device: &Rc<Device>,
         file: &Arc<Descriptor>,
@@ -40,7 +40,7 @@ impl DirectRead {
     }
 
     /// The bytes of the range; fewer only at the end of the file.
-    pub async fn run(self, permit: Option<SemaphorePermit>) -> io::Result<Slice> {
+    pub(super) async fn run(self, permit: Option<SemaphorePermit>) -> io::Result<Slice> {
         let DirectRead { env, device, file, direct, range, mut buffer } = self;
         let (skip, len) = (range.start as usize % BLOCK_ALIGN, (range.end - range.start) as usize);
         let (pos, blocks) = (range.start - skip as u64, paced::blocks(range.start, len));

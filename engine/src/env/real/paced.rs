@@ -36,12 +36,12 @@ impl Pacer {
     }
 
     /// Whether its reads bypass the page cache.
-    pub fn reads_directly(&self) -> bool {
+    pub(super) fn reads_directly(&self) -> bool {
         self.scheduler.reads_directly(self.now())
     }
 
     /// Blocks until the next piece of a read may start, which still has `bytes` to go.
-    pub fn wait_for_turn(&self, bytes: u64) -> ReadTurn<'_> {
+    pub(super) fn wait_for_turn(&self, bytes: u64) -> ReadTurn<'_> {
         let mut turn = self.scheduler.queue_read(bytes, self.now());
         let waker = Arc::new(Unpark(std::thread::current())).into();
         while let Err(until) = turn.try_start(self.now(), &waker) {

@@ -47,7 +47,7 @@ pub(super) struct Pools {
 }
 
 impl Pools {
-    pub fn new(shards: usize, allowed: CpuSet) -> io::Result<Pools> {
+    pub(super) fn new(shards: usize, allowed: CpuSet) -> io::Result<Pools> {
         let processors = (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu) == Ok(true));
         let compute = COMPUTE_THREADS * shards.min(processors.count()).max(1);
         let device_threads = (DEVICE_THREADS + shards.saturating_sub(1)).min(DEVICE_THREADS_MAX);
@@ -62,7 +62,7 @@ impl Pools {
     }
 
     /// Those of a log directory. If no thread can be started for it, it gets the pool of all other paths.
-    pub fn of_device(&self, dir: &Path) -> SharedDevice {
+    pub(super) fn of_device(&self, dir: &Path) -> SharedDevice {
         let mut devices = self.devices.lock().unwrap_or_else(PoisonError::into_inner);
         let start = || match Pool::new(self.device_threads, self.allowed) {
             Ok(pool) => Arc::new(pool),

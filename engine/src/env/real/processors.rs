@@ -67,12 +67,12 @@ pub(super) fn claim(shard: usize) -> io::Result<Option<Claim>> {
 
 impl Claim {
     /// Confines this thread to the processor's NUMA node.
-    pub fn enter_node(&self) -> io::Result<()> {
+    pub(super) fn enter_node(&self) -> io::Result<()> {
         confine(&self.node)
     }
 
     /// Confines this thread to the processor, which is the shard's while the file is open.
-    pub fn pin(self) -> io::Result<File> {
+    pub(super) fn pin(self) -> io::Result<File> {
         confine(&[self.cpu]).map(|()| self.lock)
     }
 }

@@ -25,7 +25,7 @@ const USER_FOR: Duration = Duration::from_millis(500);
 pub(super) struct Users(Box<[AtomicU64]>);
 
 impl Users {
-    pub fn new(shards: usize) -> Arc<Users> {
+    pub(super) fn new(shards: usize) -> Arc<Users> {
         Arc::new(Users((0..shards).map(|_| AtomicU64::new(0)).collect()))
     }
 }
@@ -40,7 +40,7 @@ pub(super) struct Quota {
 }
 
 impl Quota {
-    pub fn new(users: &Arc<Users>, shard: usize) -> Quota {
+    pub(super) fn new(users: &Arc<Users>, shard: usize) -> Quota {
         let permits = Semaphore::new(AT_ONCE_MIN);
         Quota {
             permits,
@@ -52,11 +52,11 @@ impl Quota {
     }
 
     /// The same with a smaller share for a lone user.
-    pub fn at_most(self, share_max: u64) -> Quota {
+    pub(super) fn at_most(self, share_max: u64) -> Quota {
         Quota { share_max, ..self }
     }
 
-    pub async fn take(&self, now: Instant) -> SemaphorePermit {
+    pub(super) async fn take(&self, now: Instant) -> SemaphorePermit {
         if now >= self.review_at.get() {
             self.review_at.set(now.after(REVIEW_EVERY));
             self.users.0[self.shard].store(now.after(USER_FOR).nanos(), Relaxed);

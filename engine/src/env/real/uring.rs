@@ -83,7 +83,7 @@ pub(super) fn make(options: &ShardOptions) -> io::Result<(LocalExecutor, Rc<Reac
 
 impl Reactor {
     /// Runs `body` and the tasks that it starts, until it is ready.
-    pub fn run<F: Future>(
+    pub(super) fn run<F: Future>(
         self: &Rc<Self>,
         executor: &LocalExecutor,
         startup: &Startup,
@@ -105,11 +105,11 @@ impl Reactor {
     }
 
     /// See [`super::RealEnv::clean_up_at_end`].
-    pub fn clean_up_at_end(&self) {
+    pub(super) fn clean_up_at_end(&self) {
         self.living.borrow_mut().get_or_insert_default();
     }
 
-    pub fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
+    pub(super) fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
         // The executor may be gone: one of its dropped tasks can take a completion that starts another.
         if self.has_ended.get() {
             return;

@@ -51,13 +51,13 @@ impl<E: Env> Found<E> {
     }
 
     /// Whether a later entry invalidates the batches of a log that stand at `at` and end at `end`.
-    pub fn is_forgotten(&self, name: &str, at: Position, end: Offset) -> bool {
+    pub(super) fn is_forgotten(&self, name: &str, at: Position, end: Offset) -> bool {
         let mut forgets = self.forgets.get(name).into_iter().flatten();
         forgets.any(|(later, below)| *later > at && end <= *below)
     }
 
     /// How many frames between `first` and the last one were not found.
-    pub fn missing_from(&self, first: u64) -> u64 {
+    pub(super) fn missing_from(&self, first: u64) -> u64 {
         let last = self.frames.last_key_value();
         last.map_or(0, |(last, _)| last + 1 - first - self.frames.len() as u64)
     }

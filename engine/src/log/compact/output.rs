@@ -35,7 +35,7 @@ pub(in crate::log) struct Output<'a, E: Env> {
 
 impl<'a, E: Env> Output<'a, E> {
     /// Creates the first file.
-    pub async fn create(
+    pub(crate) async fn create(
         log: &'a Inner<E>,
         span: Range<Offset>,
         index_interval: u32,
@@ -45,12 +45,12 @@ impl<'a, E: Env> Output<'a, E> {
     }
 
     /// The file that is being written.
-    pub fn file(&self) -> &E::File {
+    pub(crate) fn file(&self) -> &E::File {
         &self.last.open
     }
 
     /// Writes a batch at the end.
-    pub async fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) async fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
         let (used, len) = (self.last.bytes(), bytes.len() as u64);
         if used > 0 && used + len > self.log.shared.bounds.rewritten_bytes_max {
             let full = self.last.finish().await?;
@@ -63,13 +63,13 @@ impl<'a, E: Env> Output<'a, E> {
     }
 
     /// Syncs the last file, and returns all segments in order.
-    pub async fn finish(&mut self) -> io::Result<Vec<Rc<Segment<E>>>> {
+    pub(crate) async fn finish(&mut self) -> io::Result<Vec<Rc<Segment<E>>>> {
         let last = self.last.finish().await?;
         Ok(self.full.iter().cloned().chain([last]).collect())
     }
 
     /// Discards the files that no swap has renamed.
-    pub async fn abandon(self) -> io::Result<()> {
+    pub(crate) async fn abandon(self) -> io::Result<()> {
         drop(self.last.open);
         for base in self.full.iter().map(|it| it.base).chain([self.last.base]) {
             let file = SwapFile { base, end: self.span.end, stage: Stage::Cleaned };

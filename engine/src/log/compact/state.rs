@@ -20,7 +20,7 @@ pub(crate) struct Compaction {
 
 impl Compaction {
     /// That of a log that has just been opened.
-    pub fn new(cleaned: Offset, rewritten_for: Offset) -> Compaction {
+    pub(crate) fn new(cleaned: Offset, rewritten_for: Offset) -> Compaction {
         let (tombstones_held, expiring) = (Offset::MAX, Expiring::NONE);
         Compaction {
             cleaned,

@@ -74,16 +74,16 @@ pub(super) struct Audit<'a, E: Env> {
 }
 
 impl<E: Env> Audit<'_, E> {
-    pub fn start(&self) -> Offset {
+    pub(super) fn start(&self) -> Offset {
         let of_facts = self.slots.facts.as_ref().map_or(0, |facts| facts.log_start);
         Offset::new(self.slots.newest.as_ref().map_or(of_facts, |c| c.log_start))
     }
 
-    pub fn sequence(&self) -> u64 {
+    pub(super) fn sequence(&self) -> u64 {
         self.slots.facts.as_ref().map_or(0, |facts| facts.sequence)
     }
 
-    pub fn holes(&self) -> Holes {
+    pub(super) fn holes(&self) -> Holes {
         let of_facts = self.slots.facts.as_ref().map(|facts| facts.holes_below);
         match self.slots.newest.as_ref().map(|c| c.holes_below).or(of_facts) {
             Some(below) => Holes { below: Offset::new(below) },
@@ -102,23 +102,23 @@ impl<E: Env> Audit<'_, E> {
     }
 
     /// The offset below which no crash explains a gap.
-    pub fn durable_end(&self) -> Offset {
+    pub(super) fn durable_end(&self) -> Offset {
         self.checkpointed_end().max(self.binding_extent().map_or(Offset::ZERO, |it| it.end))
     }
 
-    pub fn incomplete(&self, offsets: Range<Offset>, is_tail: bool) -> OpenError {
+    pub(super) fn incomplete(&self, offsets: Range<Offset>, is_tail: bool) -> OpenError {
         let dir = self.dir.to_owned();
         OpenError::Incomplete { dir, from: offsets.start, to: offsets.end, is_tail }
     }
 
     /// Fails with the last gap. The last segment's data beyond the checkpoint is left to [`Self::check_end`].
-    pub async fn check_segments(&self, segments: &[SegmentFile]) -> Result<(), OpenError> {
+    pub(super) async fn check_segments(&self, segments: &[SegmentFile]) -> Result<(), OpenError> {
         let last = self.gaps(segments, self.checkpointed_end()).await?.pop();
         last.map_or(Ok(()), |gap| Err(self.incomplete(gap.offsets, gap.is_tail)))
     }
 
     /// Compares the result of recovery's scan with the extent.
-    pub fn check_end(&self, end: Offset, epochs: &Epochs) -> Result<(), OpenError> {
+    pub(super) fn check_end(&self, end: Offset, epochs: &Epochs) -> Result<(), OpenError> {
         let Some(extent) = self.binding_extent() else { return Ok(()) };
         if end < extent.end {
             return Err(self.incomplete(end..extent.end, true));
@@ -136,7 +136,7 @@ impl<E: Env> Audit<'_, E> {
     }
 
     /// All gaps of the sorted `segments`, the last of which must reach `end`.
-    pub async fn gaps(&self, segments: &[SegmentFile], end: Offset) -> io::Result<Vec<Gap>> {
+    pub(super) async fn gaps(&self, segments: &[SegmentFile], end: Offset) -> io::Result<Vec<Gap>> {
         let durable_end = self.durable_end();
         let mut gaps = Vec::new();
         let head = self.start()..segments.first().map_or(durable_end, |first| first.base);
@@ -241,7 +241,7 @@ impl<E: Env> Audit<'_, E> {
     }
 
     /// The length of a closed segment's batches, if they end at `next` before its file does.
-    pub async fn unpadded_len(
+    pub(super) async fn unpadded_len(
         &self,
         segment: SegmentFile,
         next: Offset,

@@ -61,7 +61,7 @@ impl Head {
 }
 
 impl<E: Env> Suspect<'_, E> {
-    pub async fn observe(&self) -> io::Result<(Rest, Flip, Missing)> {
+    pub(super) async fn observe(&self) -> io::Result<(Rest, Flip, Missing)> {
         let head = self.head().await?;
         let flip = match self.one_bit(&head).await? {
             None => Flip::Nowhere,

@@ -433,12 +433,12 @@ impl Life {
 
 #[test]
 fn rot_is_reported_or_rebuilt() {
-    each_seed(SEEDS, |seed| rot(seed));
+    each_seed(SEEDS, rot);
 }
 
 #[test]
 fn a_failed_device_acknowledges_nothing() {
-    each_seed(SEEDS, |seed| fail(seed));
+    each_seed(SEEDS, fail);
 }
 
 #[test]
@@ -449,12 +449,12 @@ fn a_recovery_does_not_trust_the_page_cache() {
 
 #[test]
 fn a_full_device_costs_only_what_was_not_written() {
-    each_seed(SEEDS, |seed| fill(seed));
+    each_seed(SEEDS, fill);
 }
 
 #[test]
 fn a_lack_of_descriptors_costs_only_time() {
-    each_seed(SEEDS, |seed| starve(seed));
+    each_seed(SEEDS, starve);
 }
 
 #[test]

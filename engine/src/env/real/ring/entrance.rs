@@ -37,14 +37,14 @@ fn update(ring: RawFd, operation: u32, mut update: Update) -> Option<u32> {
 }
 
 impl RegisteredRingFd {
-    pub fn new(ring: RawFd) -> RegisteredRingFd {
+    pub(super) fn new(ring: RawFd) -> RegisteredRingFd {
         let anywhere = Update { index: u32::MAX, reserved: 0, descriptor: ring as u64 };
         RegisteredRingFd { ring, index: update(ring, REGISTER, anywhere) }
     }
 
     /// Submits the `queued` entries, and waits for so many `completions`. Also takes the deferred ones.
     #[inline]
-    pub fn enter(
+    pub(super) fn enter(
         &self,
         queued: u32,
         completions: u32,

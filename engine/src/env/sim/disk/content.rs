@@ -124,17 +124,17 @@ pub(in super::super) struct Content {
 
 impl Content {
     /// Length as the process sees it.
-    pub fn len(&self) -> u64 {
+    pub(super) fn len(&self) -> u64 {
         self.live.len
     }
 
     /// Number of the next change; every earlier one has completed.
-    pub fn next_change(&self) -> u64 {
+    pub(super) fn next_change(&self) -> u64 {
         self.next_change
     }
 
     /// Up to `len` bytes at `pos`, fewer at the end of the file.
-    pub fn read(&self, pos: u64, len: usize) -> Vec<u8> {
+    pub(super) fn read(&self, pos: u64, len: usize) -> Vec<u8> {
         let len = (len as u64).min(self.live.len.saturating_sub(pos)) as usize;
         let mut bytes = vec![0; len];
         self.live.get(pos, &mut bytes);
@@ -151,7 +151,7 @@ impl Content {
 
     /// Puts bytes into the page cache. The device gets whole sectors with their current content, so
     /// a later change of a sector includes the earlier ones.
-    pub fn put(&mut self, bytes: &[u8], pos: u64) {
+    pub(super) fn put(&mut self, bytes: &[u8], pos: u64) {
         if bytes.is_empty() {
             return;
         }
@@ -175,7 +175,7 @@ impl Content {
     }
 
     /// Makes the sectors of a range durable; what was put elsewhere may still be lost.
-    pub fn flush(&mut self, Range { start, end }: Range<u64>) {
+    pub(super) fn flush(&mut self, Range { start, end }: Range<u64>) {
         let cuts = |change: &(u64, Change)| matches!(change.1, Change::Truncate(to) if to < end);
         if self.durable.len < end || self.unsynced.iter().any(cuts) {
             self.settle_lengths();
@@ -213,7 +213,7 @@ impl Content {
     }
 
     /// Cuts or extends to `len`.
-    pub fn truncate(&mut self, len: u64) {
+    pub(super) fn truncate(&mut self, len: u64) {
         let change = if len < self.live.len { Change::Truncate(len) } else { Change::Extend(len) };
         self.live.set_len(len);
         self.blocks.truncate(len.div_ceil(CHUNK) as usize);
@@ -221,7 +221,7 @@ impl Content {
     }
 
     /// Reserves device blocks, extends the file.
-    pub fn allocate(&mut self, pos: u64, len: u64) {
+    pub(super) fn allocate(&mut self, pos: u64, len: u64) {
         self.occupy(pos, pos + len);
         if pos + len > self.live.len {
             self.live.set_len(pos + len);
@@ -230,13 +230,13 @@ impl Content {
     }
 
     /// Makes the changes below number `upto` durable.
-    pub fn sync(&mut self, upto: u64) {
+    pub(super) fn sync(&mut self, upto: u64) {
         self.settle(upto, |_| true, |_| true);
     }
 
     /// A failed sync: the changes below `upto` will never be synced. A random part of them reached
     /// the device, and reads do not show which.
-    pub fn lose(&mut self, upto: u64, random: &Random) {
+    pub(super) fn lose(&mut self, upto: u64, random: &Random) {
         let keep = random.below(5);
         self.settle(upto, |_| random.chance(keep, 4), |_| random.chance(keep, 4));
         self.has_stale_pages = true;
@@ -244,7 +244,7 @@ impl Content {
 
     /// Drops the clean pages: reads now show what a failed sync has lost. The inode keeps its length, and gets to the
     /// device with the next sync.
-    pub fn evict(&mut self) {
+    pub(super) fn evict(&mut self) {
         if !std::mem::take(&mut self.has_stale_pages) {
             return;
         }
@@ -261,7 +261,7 @@ impl Content {
 
     /// The power is gone: every open sector and every change of length is kept with a chance of
     /// `keep` in 4, and what is left is all there is.
-    pub fn power_cut(&mut self, keep: u64, random: &Random) {
+    pub(super) fn power_cut(&mut self, keep: u64, random: &Random) {
         self.settle(u64::MAX, |_| random.chance(keep, 4), |_| random.chance(keep, 4));
         self.live = self.durable.clone();
         self.blocks.truncate(self.live.len.div_ceil(CHUNK) as usize);
@@ -291,22 +291,22 @@ impl Content {
     }
 
     /// Whether a read of `range` has to go to the device.
-    pub fn is_evicted(&self, range: &Range<u64>) -> bool {
+    pub(super) fn is_evicted(&self, range: &Range<u64>) -> bool {
         self.evicted.iter().any(|page| pages(range).contains(page))
     }
 
     /// The kernel has dropped all its pages.
-    pub fn page_out(&mut self) {
+    pub(super) fn page_out(&mut self) {
         self.evicted = (0..self.live.len.div_ceil(CHUNK)).collect();
     }
 
     /// The kernel has read `range` from the device.
-    pub fn page_in(&mut self, range: &Range<u64>) {
+    pub(super) fn page_in(&mut self, range: &Range<u64>) {
         self.evicted.retain(|page| !pages(range).contains(page));
     }
 
     /// Flips one bit on the device, and evicts its page. False if the file does not reach so far.
-    pub fn rot(&mut self, bit: u64) -> bool {
+    pub(super) fn rot(&mut self, bit: u64) -> bool {
         let pos = bit / 8;
         if pos >= self.live.len {
             return false;
@@ -321,13 +321,13 @@ impl Content {
     }
 
     /// How many device blocks a change of `pos..pos + len` would occupy in addition.
-    pub fn blocks_needed(&self, pos: u64, len: u64) -> u64 {
+    pub(super) fn blocks_needed(&self, pos: u64, len: u64) -> u64 {
         let taken = |block: u64| self.blocks.get(block as usize).copied().unwrap_or(false);
         (pos / CHUNK..(pos + len).div_ceil(CHUNK)).filter(|&block| !taken(block)).count() as u64
     }
 
     /// Length of the part of `pos..pos + len` that fits into `free` more blocks.
-    pub fn fitting(&self, pos: u64, len: u64, free: u64) -> u64 {
+    pub(super) fn fitting(&self, pos: u64, len: u64, free: u64) -> u64 {
         let mut fits = 0;
         while fits < len && self.blocks_needed(pos, (fits + CHUNK).min(len)) <= free {
             fits = (fits + CHUNK).min(len);
@@ -336,7 +336,7 @@ impl Content {
     }
 
     /// Device blocks that the file occupies.
-    pub fn blocks_used(&self) -> u64 {
+    pub(super) fn blocks_used(&self) -> u64 {
         self.blocks.iter().filter(|&&taken| taken).count() as u64
     }
 

@@ -185,7 +185,7 @@ impl Default for Faults {
 
 impl Faults {
     /// Whether an operation goes on as usual on a slow or hanging device.
-    pub fn spares(&self, kind: OpKind) -> bool {
+    pub(crate) fn spares(&self, kind: OpKind) -> bool {
         self.spares_cache && matches!(kind, OpKind::Put | OpKind::Open | OpKind::Len)
     }
 
@@ -195,7 +195,7 @@ impl Faults {
     }
 
     /// The error that this operation meets, if any. Every rule counts it.
-    pub fn error(&mut self, kind: OpKind, path: &str, random: &Random) -> Option<io::Error> {
+    pub(crate) fn error(&mut self, kind: OpKind, path: &str, random: &Random) -> Option<io::Error> {
         let mut error = None;
         for fault in &mut self.failing {
             if fault.hits(kind, path, random) {

@@ -82,7 +82,7 @@ fn names(path: &Path) -> io::Result<Vec<&str>> {
 
 impl Tree {
     /// A tree that has its root, durably.
-    pub fn new() -> Tree {
+    pub(super) fn new() -> Tree {
         let root = BTreeMap::from([(ROOT, Names::new())]);
         Tree {
             live: root.clone(),
@@ -94,28 +94,28 @@ impl Tree {
     }
 
     /// Number of the next change; every earlier one has completed.
-    pub fn next_change(&self) -> u64 {
+    pub(super) fn next_change(&self) -> u64 {
         self.next_change
     }
 
     /// Resolves a path.
-    pub fn find(&self, path: &Path) -> io::Result<FileId> {
+    pub(super) fn find(&self, path: &Path) -> io::Result<FileId> {
         self.walk(&names(path)?)
     }
 
     /// Whether it is a directory.
-    pub fn is_dir(&self, id: FileId) -> bool {
+    pub(super) fn is_dir(&self, id: FileId) -> bool {
         self.live.contains_key(&id)
     }
 
     /// The entries of a directory.
-    pub fn list(&self, path: &Path) -> io::Result<impl Iterator<Item = (&str, FileId)>> {
+    pub(super) fn list(&self, path: &Path) -> io::Result<impl Iterator<Item = (&str, FileId)>> {
         let dir = self.names_in(self.find(path)?)?;
         Ok(dir.iter().map(|(name, &id)| (name.as_str(), id)))
     }
 
     /// All files (not directories) with their paths, sorted.
-    pub fn files(&self) -> Vec<(String, FileId)> {
+    pub(super) fn files(&self) -> Vec<(String, FileId)> {
         let mut files = Vec::new();
         let mut dirs = vec![(String::new(), ROOT)];
         while let Some((prefix, dir)) = dirs.pop() {
@@ -133,7 +133,7 @@ impl Tree {
     }
 
     /// The ids of [`Tree::files`], in any order.
-    pub fn named(&self) -> Vec<FileId> {
+    pub(super) fn named(&self) -> Vec<FileId> {
         let (mut files, mut dirs) = (Vec::new(), vec![ROOT]);
         while let Some(dir) = dirs.pop() {
             for &id in self.live[&dir].values() {
@@ -144,7 +144,7 @@ impl Tree {
     }
 
     /// Creates a file's or directory's name.
-    pub fn create(&mut self, path: &Path, as_dir: bool) -> io::Result<FileId> {
+    pub(super) fn create(&mut self, path: &Path, as_dir: bool) -> io::Result<FileId> {
         let (dir, name) = self.parent(path)?;
         if self.names_in(dir)?.contains_key(name) {
             return Err(Errno::EEXIST.into());
@@ -160,7 +160,7 @@ impl Tree {
     }
 
     /// Renames a file or directory, as rename(2) does.
-    pub fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+    pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let (from_dir, from_name) = self.parent(from)?;
         let id = self.find(from)?;
         let (to_dir, to_name) = self.parent(to)?;
@@ -189,7 +189,7 @@ impl Tree {
     }
 
     /// Removes the name of a file, or of an empty directory.
-    pub fn remove(&mut self, path: &Path, as_dir: bool) -> io::Result<()> {
+    pub(super) fn remove(&mut self, path: &Path, as_dir: bool) -> io::Result<()> {
         let (dir, name) = self.parent(path)?;
         let id = self.find(path)?;
         match (as_dir, self.live.get(&id)) {
@@ -205,7 +205,7 @@ impl Tree {
     }
 
     /// Makes the entries of a directory durable, as far as they were changed below number `upto`.
-    pub fn sync(&mut self, path: &Path, upto: u64) -> io::Result<()> {
+    pub(super) fn sync(&mut self, path: &Path, upto: u64) -> io::Result<()> {
         let dir = self.find(path)?;
         self.names_in(dir)?;
         for change in self.unsynced.iter_mut().filter(|change| change.number < upto) {
@@ -231,7 +231,7 @@ impl Tree {
     }
 
     /// Makes everything durable that was changed below number `upto`.
-    pub fn sync_all(&mut self, upto: u64) {
+    pub(super) fn sync_all(&mut self, upto: u64) {
         let settled = self.unsynced.partition_point(|change| change.number < upto);
         for change in self.unsynced.drain(..settled).collect::<Vec<_>>() {
             apply(&mut self.durable, change);
@@ -240,7 +240,7 @@ impl Tree {
 
     /// The power is gone: every unsynced change is kept with a chance of `keep` in 4, unless it
     /// builds on one that was lost.
-    pub fn power_cut(&mut self, keep: u64, random: &Random) {
+    pub(super) fn power_cut(&mut self, keep: u64, random: &Random) {
         let mut lost: Vec<Change> = Vec::new();
         for change in std::mem::take(&mut self.unsynced) {
             let kept = random.chance(keep, 4);
@@ -257,7 +257,7 @@ impl Tree {
     }
 
     /// Everything that has a name, or may have one again after a power cut.
-    pub fn reached(&self) -> BTreeSet<FileId> {
+    pub(super) fn reached(&self) -> BTreeSet<FileId> {
         let named = self.live.values().chain(self.durable.values()).flat_map(|dir| dir.values());
         let changed = self.unsynced.iter().flat_map(|change| &change.edits);
         let changed = changed.flat_map(|edit| edit.old.iter().chain(&edit.new));
