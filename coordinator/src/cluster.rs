@@ -21,7 +21,7 @@ pub mod acl;
 mod broker;
 pub mod features;
 pub mod links;
-pub mod map;
+pub(crate) mod map;
 pub mod names;
 mod partition;
 mod partitions;
@@ -185,7 +185,6 @@ impl PartialEq for Cluster {
 pub const CORDONED: &str = "cordoned.log.dirs";
 
 /// The dynamic setting in which a drain keeps the replica orders that it changes. Only the command line reads it.
-#[doc(hidden)]
 pub const DRAINED_ORDERS: &str = "drain.replica.orders";
 
 impl Cluster {

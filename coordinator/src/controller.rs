@@ -65,7 +65,6 @@ pub use liveness::Volatile;
 pub use mutant::{HealingMutant, Mutant};
 pub use past::{Incarnations, RUNS_MAX};
 pub use refusal::{Refusal, RefusalKind};
-#[doc(hidden)]
 pub use relocation::EPOCH_LEAP_MIN;
 pub use report::{DirReport, DirState, LogEnd, LogReport, Report};
 pub use request::*;

@@ -194,7 +194,6 @@ impl<E: Env> PartitionWriter<E> {
     }
 
     /// If so, its runtime waits for [`Runtime::resume`](crate::runtime::Runtime::resume).
-    #[doc(hidden)]
     pub fn resumed(self, is_resumed: bool) -> PartitionWriter<E> {
         PartitionWriter { is_resumed, ..self }
     }

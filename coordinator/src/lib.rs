@@ -32,6 +32,8 @@
 //!
 //! The crate knows nothing of sockets, Kafka's wire protocol or the data in partitions.
 
+#![deny(unreachable_pub)]
+
 pub mod cluster;
 pub mod config;
 pub mod controller;
@@ -47,5 +49,5 @@ pub mod quorum;
 mod re2;
 pub mod records;
 pub mod runtime;
-pub mod timers;
+mod timers;
 pub mod transaction;

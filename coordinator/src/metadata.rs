@@ -31,7 +31,6 @@ pub use crate::quorum::Opened;
 
 mod control;
 mod published;
-#[doc(hidden)]
 pub mod rebuild;
 
 /// The cluster's metadata as this node knows it. Cloning shares it; it lives on one shard.
@@ -167,7 +166,6 @@ impl<E: Env> Metadata<E> {
     }
 
     /// Has [`Metadata::status`] name the configured address of each controller that has one, whatever the log says.
-    #[doc(hidden)]
     pub fn pin_addresses(&self) {
         self.0.quorum.pin_addresses();
     }

@@ -46,7 +46,6 @@ pub enum ObserveError {
     #[error(transparent)]
     Snapshot(#[from] snapshot::SnapshotError),
     /// It does not continue the records that the observer has applied.
-    #[doc(hidden)]
     #[error("the quorum was rebuilt while this broker ran: start it again")]
     Rebuilt,
 }

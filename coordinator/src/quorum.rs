@@ -60,10 +60,9 @@ mod mutant;
 mod network;
 pub mod outbox;
 mod peers;
-#[doc(hidden)]
 pub mod rebuild;
 mod receive;
-pub mod runtime;
+pub(crate) mod runtime;
 pub mod since;
 mod snapshots;
 mod status;

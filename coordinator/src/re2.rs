@@ -9,7 +9,7 @@ use regex_syntax::hir::{
 };
 
 /// Compiles an expression that has to match whole names, into at most so many bytes.
-pub fn compile(text: &str, bytes_max: usize) -> Result<Regex, String> {
+pub(crate) fn compile(text: &str, bytes_max: usize) -> Result<Regex, String> {
     let parsed = regex_syntax::parse(&translate(text)).map_err(|error| match error {
         // Without the expression, which is no longer the client's.
         regex_syntax::Error::Parse(error) => error.kind().to_string(),

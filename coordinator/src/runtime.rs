@@ -38,7 +38,6 @@ use crate::limits::REQUESTS_WAITING_MAX;
 use crate::machine::{Machine, Stored};
 use driver::{Driver, Log, PendingCommit};
 pub use mutant::Mutant;
-#[doc(hidden)]
 pub use transfer::Suspended;
 
 /// Runs one machine. Cloning shares it; it lives on one shard.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use engine::time::Instant;
 
 /// All pending alarms; `A` identifies an alarm.
-pub struct Timers<A> {
+pub(crate) struct Timers<A> {
     /// In the order in which they ring.
     by_time: BTreeSet<(Instant, A)>,
     by_alarm: BTreeMap<A, Instant>,
@@ -19,7 +19,7 @@ impl<A> Default for Timers<A> {
 
 impl<A: Clone + Ord> Timers<A> {
     /// Sets `alarm`, replacing its earlier deadline.
-    pub fn set(&mut self, alarm: A, at: Instant) {
+    pub(crate) fn set(&mut self, alarm: A, at: Instant) {
         if let Some(before) = self.by_alarm.insert(alarm.clone(), at) {
             self.by_time.remove(&(before, alarm.clone()));
         }
@@ -34,24 +34,24 @@ impl<A: Clone + Ord> Timers<A> {
     }
 
     /// Unsets it, if it was set.
-    pub fn unset(&mut self, alarm: &A) {
+    pub(crate) fn unset(&mut self, alarm: &A) {
         if let Some(before) = self.by_alarm.remove(alarm) {
             self.by_time.remove(&(before, alarm.clone()));
         }
     }
 
     /// The alarm's deadline.
-    pub fn at(&self, alarm: &A) -> Option<Instant> {
+    pub(crate) fn at(&self, alarm: &A) -> Option<Instant> {
         self.by_alarm.get(alarm).copied()
     }
 
     /// The earliest deadline.
-    pub fn first(&self) -> Option<Instant> {
+    pub(crate) fn first(&self) -> Option<Instant> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
     /// Takes one that is due.
-    pub fn due(&mut self, now: Instant) -> Option<A> {
+    pub(crate) fn due(&mut self, now: Instant) -> Option<A> {
         if self.first()? > now {
             return None;
         }

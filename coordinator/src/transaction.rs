@@ -40,10 +40,10 @@ use records::Record;
 use request::{Reply, Request, WriteMarkers};
 use state::{State, Transaction};
 
-pub mod config;
+pub(crate) mod config;
 mod describe;
 mod end;
-pub mod mutant;
+pub(crate) mod mutant;
 mod partitions;
 mod producer;
 pub mod records;

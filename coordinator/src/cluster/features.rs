@@ -85,7 +85,6 @@ pub(crate) const LOST_RECORDS: &str = "ringbolt.lost.records";
 pub const REPORTS_LOGS: &str = "ringbolt.reports.logs";
 
 /// Listed in the same way by each broker of a cluster, for its `inter.broker.listener.name`.
-#[doc(hidden)]
 pub fn peer_listener(name: &str) -> String {
     format!("ringbolt.peer.listener.{name}")
 }
@@ -94,11 +93,9 @@ pub fn peer_listener(name: &str) -> String {
 pub const HAS_BUCKET: &str = "ringbolt.has.bucket";
 
 /// Listed in the same way by a broker whose own file compacts topics by default.
-#[doc(hidden)]
 pub const COMPACTS_BY_DEFAULT: &str = "ringbolt.compacts.by.default";
 
 /// Listed in the same way by a broker whose directory is a copy, or was last used in another place.
-#[doc(hidden)]
 pub const HAS_MOVED: &str = "ringbolt.has.moved";
 
 /// Listed by a broker whose own file has `num.partitions`, with that value as its range.

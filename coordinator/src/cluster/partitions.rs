@@ -16,7 +16,8 @@ const CHUNK_PARTITIONS_MAX: usize = 256;
 type Chunk = Arc<[Partition]>;
 
 /// The partitions of a topic in the order of their indexes.
-pub type Iter<'p> = FlatMap<slice::Iter<'p, Chunk>, &'p [Partition], fn(&Chunk) -> &[Partition]>;
+pub(super) type Iter<'p> =
+    FlatMap<slice::Iter<'p, Chunk>, &'p [Partition], fn(&Chunk) -> &[Partition]>;
 
 /// A list of partitions with cheap copies.
 #[derive(Clone, Default, Debug, Eq)]

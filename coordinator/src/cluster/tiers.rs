@@ -56,21 +56,16 @@ pub enum TierMutant {
     /// A copy of a cluster goes on writing to the bucket of the original.
     CopyWritesBucket,
     /// A leader that was put back from a backup goes on without a look at the bucket's seals.
-    #[doc(hidden)]
     IgnoresNewerSeals,
     /// A clean-up deletes the objects that a restored topic still reads.
-    #[doc(hidden)]
     CleansNeededObjects,
     /// A clean-up deletes the topics of a cluster that still runs.
-    #[doc(hidden)]
     CleansRunningCluster,
     /// A request of any kind that succeeds ends the faults of all kinds.
-    #[doc(hidden)]
     AnySuccessEndsFaults,
 }
 
 /// The setting that keeps brokers from changing their bucket.
-#[doc(hidden)]
 pub const READ_ONLY: &str = "remote.log.storage.read.only";
 
 /// The tier of one partition.

@@ -25,11 +25,11 @@ pub(super) struct Candidates<'a> {
 
 impl<'a> Candidates<'a> {
     /// The cluster's active brokers.
-    pub fn of(cluster: &'a Cluster) -> Candidates<'a> {
+    pub(super) fn of(cluster: &'a Cluster) -> Candidates<'a> {
         Candidates { cluster, except: None, except_keeps: false, also: None }
     }
 
-    pub fn can_lead(&self, broker: BrokerId) -> bool {
+    pub(super) fn can_lead(&self, broker: BrokerId) -> bool {
         let known = || self.cluster.broker(broker).is_some_and(|known| known.is_active());
         Some(broker) != self.except && (Some(broker) == self.also || known())
     }
@@ -41,7 +41,7 @@ impl<'a> Candidates<'a> {
     }
 
     /// Whether the broker reports its log of each partition without a leader.
-    pub fn reports_logs(&self, broker: BrokerId) -> bool {
+    pub(super) fn reports_logs(&self, broker: BrokerId) -> bool {
         self.cluster.broker(broker).is_some_and(|it| it.features.contains_key(REPORTS_LOGS))
     }
 
@@ -69,7 +69,7 @@ pub(super) enum Election {
 
 impl Election {
     /// The kind of election that the controller runs automatically.
-    pub fn by(rules: &Rules) -> Election {
+    pub(super) fn by(rules: &Rules) -> Election {
         if rules.unclean_election { Election::Unclean } else { Election::Usual }
     }
 }
@@ -89,7 +89,7 @@ pub(super) enum Remedy {
 
 impl Remedy {
     /// The remedy if `broker` has certainly lost its records of a partition.
-    pub fn after_loss(
+    pub(super) fn after_loss(
         cluster: &Cluster,
         broker: BrokerId,
         partition: &Partition,
@@ -135,7 +135,7 @@ struct Elected {
 
 impl Target {
     /// A target that changes nothing.
-    pub fn of(partition: &Partition, election: Election) -> Target {
+    pub(super) fn of(partition: &Partition, election: Election) -> Target {
         Target {
             replicas: partition.replicas.to_vec(),
             isr: partition.isr.to_vec(),
@@ -152,7 +152,7 @@ impl Target {
     }
 
     /// The partition after the change and all that follows from it; `None` if nothing changes.
-    pub fn settle(
+    pub(super) fn settle(
         mut self,
         before: &Partition,
         rules: &Rules,

@@ -34,29 +34,29 @@ pub(super) struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
-    pub fn new(seen: Observed<'a, Controller>) -> Changes<'a> {
+    pub(super) fn new(seen: Observed<'a, Controller>) -> Changes<'a> {
         Changes { seen, changed: BTreeMap::new(), count: 0 }
     }
 
     /// A partition as it will be.
-    pub fn partition(&self, id: TopicPartition) -> Option<&Partition> {
+    pub(super) fn partition(&self, id: TopicPartition) -> Option<&Partition> {
         let changed = self.changed.get(&id.topic).and_then(|topic| topic.get(&id.partition));
         changed.or_else(|| self.seen.hard.topic_by_id(id.topic)?.partition(id.partition))
     }
 
     /// Sets the new state of a partition.
-    pub fn put(&mut self, id: TopicPartition, after: Partition) {
+    pub(super) fn put(&mut self, id: TopicPartition, after: Partition) {
         let topic = self.changed.entry(id.topic).or_default();
         self.count += usize::from(topic.insert(id.partition, after).is_none());
     }
 
     /// How many partitions change.
-    pub fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.count
     }
 
     /// All that change, as they will be.
-    pub fn iter(&self) -> impl Iterator<Item = (TopicPartition, &Partition)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (TopicPartition, &Partition)> {
         self.changed.iter().flat_map(|(topic, partitions)| {
             let id = |index: &PartitionIndex| TopicPartition { topic: *topic, partition: *index };
             partitions.iter().map(move |(index, partition)| (id(index), partition))
@@ -64,7 +64,7 @@ impl<'a> Changes<'a> {
     }
 
     /// Turns the changes into records.
-    pub fn record(self, records: &mut Vec<Record>) {
+    pub(super) fn record(self, records: &mut Vec<Record>) {
         for (topic, partitions) in self.changed {
             let partitions = partitions.into_iter().collect();
             records.push(Record::PartitionsChanged { topic, partitions });
@@ -74,7 +74,7 @@ impl<'a> Changes<'a> {
     /// Takes one step of a [sweep](super::sweeps): settles the partitions that it `concerns`, and for which there is a
     /// `target`. Returns the cursor for the next step, if one is needed.
     #[must_use]
-    pub fn sweep(
+    pub(super) fn sweep(
         &mut self,
         from: &Cursor,
         candidates: &Candidates<'_>,
@@ -113,7 +113,7 @@ impl<'a> Changes<'a> {
     /// Removes a broker from every ISR that has other members, and from all leaderships. A broker
     /// that is only stopping keeps the partitions that no other broker can lead.
     #[must_use]
-    pub fn leave(&mut self, from: &Cursor, broker: BrokerId, stops: bool) -> Option<Cursor> {
+    pub(super) fn leave(&mut self, from: &Cursor, broker: BrokerId, stops: bool) -> Option<Cursor> {
         let except = Some(broker);
         let candidates =
             Candidates { except, except_keeps: stops, ..Candidates::of(self.seen.hard) };
@@ -125,7 +125,7 @@ impl<'a> Changes<'a> {
 
     /// A broker begins another session.
     #[must_use]
-    pub fn return_with(&mut self, from: &Cursor, returning: &Returning) -> Option<Cursor> {
+    pub(super) fn return_with(&mut self, from: &Cursor, returning: &Returning) -> Option<Cursor> {
         let &Returning { broker, lost, is_doubted, ref unheard } = returning;
         let seen = self.seen;
         if seen.hard.usage().of(Measure::Load(broker)) == 0 {
@@ -166,7 +166,7 @@ impl<'a> Changes<'a> {
     /// Elects leaders where there is none, or a stopping one. With a `broker`, only for its partitions; it may be
     /// about to be `unfenced`.
     #[must_use]
-    pub fn welcome(
+    pub(super) fn welcome(
         &mut self,
         from: &Cursor,
         broker: Option<BrokerId>,
@@ -186,7 +186,7 @@ impl<'a> Changes<'a> {
     /// A broker is unregistered. It stays in partitions whose committed records no other replica
     /// has.
     #[must_use]
-    pub fn forget(&mut self, from: &Cursor, broker: BrokerId) -> Option<Cursor> {
+    pub(super) fn forget(&mut self, from: &Cursor, broker: BrokerId) -> Option<Cursor> {
         let leaves = Some(broker);
         let candidates = Candidates { except: leaves, ..Candidates::of(self.seen.hard) };
         let concerns = |it: &Partition| {
@@ -198,7 +198,7 @@ impl<'a> Changes<'a> {
     }
 
     /// The settings of a topic have become `rules`.
-    pub fn rule(&mut self, topic: &Topic, rules: &Rules) {
+    pub(super) fn rule(&mut self, topic: &Topic, rules: &Rules) {
         let candidates = Candidates::of(self.seen.hard);
         for (partition, before) in topic.partitions() {
             let target = Target::of(before, Election::by(rules));

@@ -11,7 +11,7 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    pub fn now(&self, now: Instant) -> Timestamp {
+    pub(super) fn now(&self, now: Instant) -> Timestamp {
         let since = i64::try_from(now.since(self.at).as_millis()).unwrap_or(i64::MAX);
         Timestamp(self.wall.0.saturating_add(since))
     }

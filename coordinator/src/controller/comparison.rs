@@ -28,7 +28,7 @@ pub(super) struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    pub fn new(
+    pub(super) fn new(
         partition: &'a Partition,
         report_of: impl Fn(BrokerId) -> Option<&'a LogReport>,
     ) -> Comparison<'a> {
@@ -37,12 +37,12 @@ impl<'a> Comparison<'a> {
         Comparison { partition, reported: reported.collect() }
     }
 
-    pub fn has_reported(&self, replica: BrokerId) -> bool {
+    pub(super) fn has_reported(&self, replica: BrokerId) -> bool {
         self.reported.iter().any(|(one, _)| *one == replica)
     }
 
     /// The election that the controller holds by itself; `None` while it has to wait.
-    pub fn automatic(&self, min_isr: usize, allows_unclean: bool) -> Option<Election> {
+    pub(super) fn automatic(&self, min_isr: usize, allows_unclean: bool) -> Option<Election> {
         if self.trusts_complete() {
             return self.among_complete();
         }
@@ -57,7 +57,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// The election that an operator asks for, among the logs that are there. `None` if none can be opened.
-    pub fn on_demand(&self) -> Option<Election> {
+    pub(super) fn on_demand(&self) -> Option<Election> {
         let complete = self.trusts_complete().then(|| self.best_complete());
         complete.flatten().or_else(|| self.best())
     }

@@ -43,7 +43,7 @@ pub(super) struct SettingsRoom {
 }
 
 impl SettingsRoom {
-    pub fn of_topics(seen: Observed<'_, Controller>) -> SettingsRoom {
+    pub(super) fn of_topics(seen: Observed<'_, Controller>) -> SettingsRoom {
         let max = seen.config.settings_bytes_max;
         SettingsRoom { left: max.saturating_sub(seen.hard.settings_bytes()), max, checked: 0 }
     }
@@ -55,7 +55,10 @@ impl SettingsRoom {
     }
 
     /// Takes the time for checking these values.
-    pub fn check<'v>(&mut self, values: impl Iterator<Item = &'v String>) -> Result<(), Refusal> {
+    pub(super) fn check<'v>(
+        &mut self,
+        values: impl Iterator<Item = &'v String>,
+    ) -> Result<(), Refusal> {
         let long: usize = values.map(String::len).filter(|len| *len > SHORT_BYTES_MAX).sum();
         if self.checked + long > CHECKED_BYTES_MAX {
             let message =
@@ -67,7 +70,7 @@ impl SettingsRoom {
     }
 
     /// Takes the growth from `before` to `after`, for the [`settings_bytes`] under `key`.
-    pub fn take(
+    pub(super) fn take(
         &mut self,
         key: &str,
         before: &Overrides,

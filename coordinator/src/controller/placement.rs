@@ -31,13 +31,13 @@ pub(super) struct Position {
 
 impl Position {
     /// The first position of a controller.
-    pub fn new(cluster: &Cluster, random: u64) -> Position {
+    pub(super) fn new(cluster: &Cluster, random: u64) -> Position {
         let round = cluster.partition_count() / cluster.broker_count().max(1);
         Position { round, taken: 0, origin: usize::from(random as u16) }
     }
 
     /// The position that continues a topic.
-    pub fn behind(cluster: &Cluster, topic: &Topic) -> Position {
+    pub(super) fn behind(cluster: &Cluster, topic: &Topic) -> Position {
         let (ring, last) = (Ring::of(cluster), &topic.partitions[topic.partitions.len() - 1]);
         let (count, at) = (ring.up.max(1), ring.all.iter().position(|it| it.0 == last.replicas[0]));
         let round = topic.partitions.len() / count;
@@ -45,12 +45,12 @@ impl Position {
     }
 
     /// The [rotation](engine::ids::TopicId::rotation) of a topic that begins here.
-    pub fn rotation(self) -> u16 {
+    pub(super) fn rotation(self) -> u16 {
         (self.round + self.round / ROUNDS_PER_SKIP) as u16
     }
 
     /// Passes the partitions of a new topic.
-    pub fn advance(&mut self, cluster: &Cluster, partitions: usize) {
+    pub(super) fn advance(&mut self, cluster: &Cluster, partitions: usize) {
         let brokers = cluster.brokers().filter(|it| it.is_active()).count().max(1);
         let taken = self.taken + partitions;
         (self.round, self.taken) = (self.round + taken / brokers, taken % brokers);

@@ -49,7 +49,7 @@ fn sick(report: &Report) -> impl Iterator<Item = DirState> {
 }
 
 impl Reports {
-    pub fn insert(&mut self, report: Report) {
+    pub(super) fn insert(&mut self, report: Report) {
         self.count += 1;
         let before = self.all.get(&report.broker);
         if before.is_some_and(|it| it.report.epoch > report.epoch) {
@@ -63,12 +63,12 @@ impl Reports {
         self.all.insert(report.broker, Heard { report, number: self.count, sick_from, scans });
     }
 
-    pub fn remove(&mut self, broker: BrokerId) {
+    pub(super) fn remove(&mut self, broker: BrokerId) {
         self.all.remove(&broker);
     }
 
     /// Whether some leaderships may return.
-    pub fn take_recovery(&mut self) -> bool {
+    pub(super) fn take_recovery(&mut self) -> bool {
         std::mem::take(&mut self.has_recovery)
     }
 
@@ -79,12 +79,17 @@ impl Reports {
     }
 
     /// The state of a replica's directory; healthy if the broker has not said.
-    pub fn state_of(&self, cluster: &Cluster, broker: BrokerId, id: TopicPartition) -> DirState {
+    pub(super) fn state_of(
+        &self,
+        cluster: &Cluster,
+        broker: BrokerId,
+        id: TopicPartition,
+    ) -> DirState {
         self.of(cluster, broker).map_or(DirState::Healthy, |heard| heard.report.state_of(id))
     }
 
     /// The logs that the active replicas of a partition have reported.
-    pub fn comparison<'a>(
+    pub(super) fn comparison<'a>(
         &'a self,
         cluster: &Cluster,
         id: TopicPartition,
@@ -94,7 +99,7 @@ impl Reports {
     }
 
     /// Acts on the report of an active broker.
-    pub fn decide(
+    pub(super) fn decide(
         &mut self,
         seen: Observed<'_, Controller>,
         sweeps: &mut Sweeps,
@@ -126,7 +131,7 @@ impl Reports {
     }
 
     /// One step of moving the partitions of a broker's sick directories.
-    pub fn step_aside(
+    pub(super) fn step_aside(
         &self,
         seen: Observed<'_, Controller>,
         from: &Cursor,

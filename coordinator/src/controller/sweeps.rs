@@ -43,7 +43,7 @@ pub(super) enum Task {
 
 impl Task {
     /// Whether it ends the registration of this broker.
-    pub fn replaces(&self, broker: BrokerId) -> bool {
+    pub(super) fn replaces(&self, broker: BrokerId) -> bool {
         match self {
             Task::Register(_, registration) => registration.id == broker,
             Task::Unregister(_, one) => *one == broker,
@@ -52,7 +52,7 @@ impl Task {
     }
 
     /// Whether it fences or stops this broker.
-    pub fn removes(&self, broker: BrokerId) -> bool {
+    pub(super) fn removes(&self, broker: BrokerId) -> bool {
         matches!(self, Task::Fence(one) | Task::Stop(one) if *one == broker)
     }
 }
@@ -67,36 +67,36 @@ pub(super) struct Sweeps {
 
 impl Sweeps {
     /// Queues the `rest` of a task, if there is one. Returns whether the task is finished.
-    pub fn resume_later(&mut self, task: Task, rest: Option<Cursor>) -> bool {
+    pub(super) fn resume_later(&mut self, task: Task, rest: Option<Cursor>) -> bool {
         rest.map(|cursor| self.all.push_back((task, cursor))).is_none()
     }
 
-    pub fn next(&mut self) -> Option<(Task, Cursor)> {
+    pub(super) fn next(&mut self) -> Option<(Task, Cursor)> {
         self.all.pop_front()
     }
 
-    pub fn has(&self, is: impl Fn(&Task) -> bool) -> bool {
+    pub(super) fn has(&self, is: impl Fn(&Task) -> bool) -> bool {
         self.all.iter().any(|(task, _)| is(task))
     }
 
-    pub fn cancel(&mut self, is: impl Fn(&Task) -> bool) {
+    pub(super) fn cancel(&mut self, is: impl Fn(&Task) -> bool) {
         self.all.retain(|(task, _)| !is(task));
     }
 
     /// A broker's registration has ended. The steps so far were about that one.
-    pub fn on_replaced(&mut self, broker: BrokerId) {
+    pub(super) fn on_replaced(&mut self, broker: BrokerId) {
         self.cancel(|task| task.removes(broker));
         let others = self.all.iter_mut().filter(|(task, _)| task.replaces(broker));
         others.for_each(|(_, cursor)| *cursor = Cursor::default());
     }
 
     /// Keeps a reply for [`Sweeps::release`].
-    pub fn hold(&mut self, to: Token, reply: Reply) {
+    pub(super) fn hold(&mut self, to: Token, reply: Reply) {
         self.held.push((to, reply));
     }
 
     /// The held replies, once all partitions that can have a leader have one.
-    pub fn release(&mut self) -> Vec<(Token, Reply)> {
+    pub(super) fn release(&mut self) -> Vec<(Token, Reply)> {
         match self.has(|task| matches!(task, Task::Welcome(_))) {
             true => Vec::new(),
             false => std::mem::take(&mut self.held),

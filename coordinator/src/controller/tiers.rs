@@ -59,7 +59,6 @@ pub enum TierChange {
         tiers: Vec<Arc<Tier>>,
     },
     /// Deletes a tiered topic and leaves its objects, so that it can be restored from them.
-    #[doc(hidden)]
     Forget {
         /// The topic.
         topic: TopicId,

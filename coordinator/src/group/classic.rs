@@ -27,16 +27,16 @@ use members::Members;
 use pending::PendingIds;
 use subscription::Subscribed;
 
-pub mod context;
-pub mod join;
-pub mod leave;
-pub mod member;
-pub mod members;
-pub mod migrate;
+pub(crate) mod context;
+pub(crate) mod join;
+pub(crate) mod leave;
+pub(crate) mod member;
+pub(crate) mod members;
+pub(crate) mod migrate;
 pub mod pending;
-pub mod rebalance;
+pub(crate) mod rebalance;
 pub mod subscription;
-pub mod sync;
+pub(crate) mod sync;
 
 /// The protocol type of consumers.
 pub const CONSUMER: &str = "consumer";

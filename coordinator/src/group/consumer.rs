@@ -30,7 +30,7 @@ use engine::time::Timestamp;
 
 use super::assignor::Partitions;
 
-pub mod bytes;
+pub(crate) mod bytes;
 pub mod classic;
 pub mod config;
 pub mod convert;
@@ -39,14 +39,14 @@ pub mod embedded;
 pub mod expiry;
 mod fault;
 pub mod heartbeat;
-pub mod mutant;
+pub(crate) mod mutant;
 pub mod names;
-pub mod offsets;
+pub(crate) mod offsets;
 pub mod patterns;
 mod pending;
-pub mod reconcile;
+pub(crate) mod reconcile;
 pub mod records;
-pub mod soft;
+pub(crate) mod soft;
 mod subscription;
 pub mod times;
 pub mod topics;

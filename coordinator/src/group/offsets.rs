@@ -14,14 +14,14 @@ use engine::time::Timestamp;
 use super::records::OffsetValue;
 use interned::{Names, Numbers};
 
-pub mod commit;
-pub mod fetch;
-pub mod interned;
-pub mod pending;
-pub mod sweep;
+pub(crate) mod commit;
+pub(crate) mod fetch;
+pub(crate) mod interned;
+pub(crate) mod pending;
+pub(crate) mod sweep;
 
 /// Metadata that counts as part of every offset, in bytes. That of Kafka Streams varies below it.
-pub const METADATA_BYTES: usize = 32;
+pub(crate) const METADATA_BYTES: usize = 32;
 
 /// The memory of a topic's name in the table. Each group with offsets of the topic pays for it.
 pub(super) fn topic_bytes(name: &str) -> usize {

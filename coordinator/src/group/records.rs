@@ -20,7 +20,7 @@ use super::consumer::bytes::BytesError;
 use super::{consumer, share, streams};
 use crate::machine::Stored;
 
-pub mod bytes;
+pub(crate) mod bytes;
 
 use bytes::{Reader, Writer};
 

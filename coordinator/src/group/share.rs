@@ -35,7 +35,7 @@ pub mod assignor;
 pub mod config;
 pub mod members;
 mod mutant;
-pub mod records;
+pub(crate) mod records;
 pub mod state;
 pub mod window;
 

@@ -29,8 +29,8 @@ pub mod config;
 pub mod describe;
 pub mod heartbeat;
 mod offsets;
-pub mod reconcile;
-pub mod records;
+pub(crate) mod reconcile;
+pub(crate) mod records;
 pub mod topology;
 
 pub use config::StreamsConfig;
@@ -171,7 +171,6 @@ pub struct Request {
     /// StreamsGroupHeartbeat; `None` for StreamsGroupDescribe.
     pub heartbeat: Option<heartbeat::Heartbeat>,
     /// Why the caller could not create the internal topics. Descriptions of the group tell of it.
-    #[doc(hidden)]
     pub creation_error: Option<String>,
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 /// The kinds of alarm.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Alarm {
+pub(crate) enum Alarm {
     /// The session of a member or pending member has expired: group and member.
     Session(Arc<str>, Arc<str>),
     /// The time to join is over.
@@ -24,4 +24,4 @@ pub enum Alarm {
 }
 
 /// All pending alarms of groups.
-pub type Timers = crate::timers::Timers<Alarm>;
+pub(crate) type Timers = crate::timers::Timers<Alarm>;

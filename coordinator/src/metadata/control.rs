@@ -147,7 +147,7 @@ impl PendingCommit for EntryCommit {
 
 impl<E: Env> Control<E> {
     /// Starts the driver.
-    pub fn begin(
+    pub(super) fn begin(
         env: &E,
         quorum: &Quorum<E, Published>,
         published: &Rc<Published>,
@@ -168,7 +168,7 @@ impl<E: Env> Control<E> {
     }
 
     /// Sends a request to the controller and waits until its response may be released.
-    pub async fn request(&self, request: Request) -> Result<Answer<Reply>, RequestError> {
+    pub(super) async fn request(&self, request: Request) -> Result<Answer<Reply>, RequestError> {
         let inner = &self.0;
         inner.driver.check_running()?;
         if inner.quorum.leading().map_err(told)?.is_none() {
@@ -221,7 +221,7 @@ impl<E: Env> Control<E> {
     }
 
     /// Gives the controller news that is no request, if it is active.
-    pub fn tell(&self, news: impl FnOnce(&mut Volatile)) {
+    pub(super) fn tell(&self, news: impl FnOnce(&mut Volatile)) {
         if self.0.quorum.leading().is_ok_and(|term| term.is_some()) {
             self.0.driver.change_soft(news);
             self.0.driver.wake();
@@ -229,7 +229,7 @@ impl<E: Env> Control<E> {
     }
 
     /// Stops the driver and fails the waiting requests.
-    pub fn stop(&self) {
+    pub(super) fn stop(&self) {
         let stopped = RequestError::Ended("stopped".into());
         self.0.in_flight.borrow().complete(Err(stopped.clone()));
         self.0.driver.end(stopped);

@@ -31,7 +31,7 @@ pub(super) struct Published {
 }
 
 impl Published {
-    pub fn new(controller: Option<BrokerId>) -> Published {
+    pub(super) fn new(controller: Option<BrokerId>) -> Published {
         Published {
             cluster: RefCell::default(),
             end: Cell::new(Offset::ZERO),
@@ -45,36 +45,36 @@ impl Published {
     }
 
     /// The committed state and its exclusive end offset.
-    pub fn committed(&self) -> (Cluster, Offset) {
+    pub(super) fn committed(&self) -> (Cluster, Offset) {
         (self.cluster.borrow().clone(), self.end.get())
     }
 
-    pub fn image(&self) -> Arc<Image> {
+    pub(super) fn image(&self) -> Arc<Image> {
         self.newest.borrow().clone()
     }
 
-    pub async fn reach(&self, offset: Offset) -> Result<(), Closed> {
+    pub(super) async fn reach(&self, offset: Offset) -> Result<(), Closed> {
         self.offset.reach(offset.value()).await
     }
 
-    pub fn close(&self) {
+    pub(super) fn close(&self) {
         self.offset.close();
     }
 
     /// Records that the quorum stopped unexpectedly on this node.
-    pub fn fail(&self, why: String) {
+    pub(super) fn fail(&self, why: String) {
         self.failure.borrow_mut().get_or_insert(why);
         self.failed.raise(1);
     }
 
-    pub async fn failure(&self) -> String {
+    pub(super) async fn failure(&self) -> String {
         // This watch is never closed.
         let _ = self.failed.reach(1).await;
         self.failure.borrow().clone().unwrap_or_default()
     }
 
     /// Describes the committed data that this release cannot read, if that stopped the quorum here.
-    pub fn unreadable(&self) -> Option<String> {
+    pub(super) fn unreadable(&self) -> Option<String> {
         self.unreadable.borrow().clone()
     }
 
@@ -84,7 +84,7 @@ impl Published {
     }
 
     /// From now on images name this node's controller as the active one.
-    pub fn set_controller(&self, controller: Option<BrokerId>) {
+    pub(super) fn set_controller(&self, controller: Option<BrokerId>) {
         if self.controller.replace(controller) != controller {
             let mut image = Image::clone(&self.image());
             image.set_controller(controller);

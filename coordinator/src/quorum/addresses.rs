@@ -26,7 +26,7 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    pub fn new(options: &Options) -> Addresses {
+    pub(super) fn new(options: &Options) -> Addresses {
         let named = options.voters.iter().filter(|(_, address)| !address.is_empty());
         Addresses {
             me: options.me,
@@ -37,22 +37,22 @@ impl Addresses {
         }
     }
 
-    pub fn on_announced(&mut self, id: BrokerId, directory: Directory, address: String) {
+    pub(super) fn on_announced(&mut self, id: BrokerId, directory: Directory, address: String) {
         self.announced.insert(id, (directory, address));
     }
 
-    pub fn on_reached(&mut self, id: BrokerId, address: &str) {
+    pub(super) fn on_reached(&mut self, id: BrokerId, address: &str) {
         self.reached.insert(id, address.to_owned());
     }
 
     /// Where a node listens, as its greeting said. Without a directory, any node with that id counts.
-    pub fn announced(&self, id: BrokerId, directory: Option<Directory>) -> Option<&String> {
+    pub(super) fn announced(&self, id: BrokerId, directory: Option<Directory>) -> Option<&String> {
         let (of, address) = self.announced.get(&id)?;
         directory.is_none_or(|directory| directory == *of).then_some(address)
     }
 
     /// Whether the settings name this node, and contradict the log about every member that they name.
-    pub fn is_relocated(&self, members: &Membership) -> bool {
+    pub(super) fn is_relocated(&self, members: &Membership) -> bool {
         let differs = |(id, named): (&BrokerId, &String)| {
             let logged = &members.get_node(id)?.endpoint;
             (!logged.is_empty()).then_some(logged != named)
@@ -65,7 +65,7 @@ impl Addresses {
     }
 
     /// The addresses at which to look for a node, the likeliest first.
-    pub fn candidates(
+    pub(super) fn candidates(
         &self,
         members: &Membership,
         id: BrokerId,
@@ -85,7 +85,7 @@ impl Addresses {
     }
 
     /// The address of a member for the log and for brokers; empty if none is known.
-    pub fn published(&self, members: &Membership, id: BrokerId) -> String {
+    pub(super) fn published(&self, members: &Membership, id: BrokerId) -> String {
         let Some(member) = members.get_node(&id) else { return String::new() };
         if let Some(named) = self.named.get(&id).filter(|_| self.is_pinned) {
             return named.clone();

@@ -63,7 +63,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub fn new(
+    pub(super) fn new(
         membership: &Membership,
         add: &[(BrokerId, Voter)],
         remove: &[BrokerId],

@@ -158,7 +158,7 @@ pub(super) struct Owner<'a> {
 
 impl<E: Env> HardState<E> {
     /// The facts in `dir`, or new ones: then `created` is true. The directory exists.
-    pub async fn open(
+    pub(super) async fn open(
         env: &E,
         dir: &Path,
         owner: Owner<'_>,
@@ -262,40 +262,40 @@ impl<E: Env> HardState<E> {
     }
 
     /// How this node voted, durable.
-    pub fn vote(&self) -> Option<Vote> {
+    pub(super) fn vote(&self) -> Option<Vote> {
         self.0.now.borrow().vote.map(Vote::from)
     }
 
     /// Saves this node's vote. The vote may be sent once this returns.
-    pub async fn save_vote(&self, vote: &Vote) -> io::Result<()> {
+    pub(super) async fn save_vote(&self, vote: &Vote) -> io::Result<()> {
         let vote = VoteV1::from(vote);
         self.write(|facts| facts.vote = Some(vote), !is_active(Mutant::VoteUnsynced)).await
     }
 
     /// The last entry known to be committed when facts were last saved. More may be committed by
     /// now.
-    pub fn committed(&self) -> Option<LogId> {
+    pub(super) fn committed(&self) -> Option<LogId> {
         self.0.now.borrow().committed.map(LogId::from)
     }
 
     /// Notes the last committed entry, to be saved with the next fact.
-    pub fn note_committed(&self, committed: Option<LogId>) {
+    pub(super) fn note_committed(&self, committed: Option<LogId>) {
         self.0.now.borrow_mut().committed = committed.as_ref().map(LogIdV1::from);
     }
 
     /// Below and including this, the log holds nothing.
-    pub fn purged(&self) -> Option<LogId> {
+    pub(super) fn purged(&self) -> Option<LogId> {
         self.0.now.borrow().purged.map(LogId::from)
     }
 
     /// Records that the log drops all entries up to and including this one.
-    pub async fn save_purged(&self, purged: &LogId) -> io::Result<()> {
+    pub(super) async fn save_purged(&self, purged: &LogId) -> io::Result<()> {
         let purged = LogIdV1::from(purged);
         self.update(|facts| facts.purged = Some(purged)).await
     }
 
     /// Raises the count of truncations to a number that no client can guess, unless that was done before.
-    pub async fn hide_truncations(&self, env: &E) -> io::Result<()> {
+    pub(super) async fn hide_truncations(&self, env: &E) -> io::Result<()> {
         const SECRET_MIN: u64 = 1 << 62;
         if self.truncations() >= SECRET_MIN {
             return Ok(());
@@ -304,44 +304,44 @@ impl<E: Env> HardState<E> {
     }
 
     /// How often the log was cut before now, counted from a secret number.
-    pub fn truncations(&self) -> u64 {
+    pub(super) fn truncations(&self) -> u64 {
         self.0.now.borrow().truncations
     }
 
     /// The log is about to be cut.
-    pub async fn save_truncation(&self) -> io::Result<()> {
+    pub(super) async fn save_truncation(&self) -> io::Result<()> {
         self.update(|facts| facts.truncations += 1).await
     }
 
     /// Which directory this is.
-    pub fn directory(&self) -> Directory {
+    pub(super) fn directory(&self) -> Directory {
         Directory(self.0.now.borrow().directory)
     }
 
     /// The cluster's name, where it has one.
-    pub fn cluster(&self) -> Option<String> {
+    pub(super) fn cluster(&self) -> Option<String> {
         self.0.now.borrow().cluster.clone()
     }
 
     /// The first directory that was met under this id.
-    pub fn first_directory(&self, id: BrokerId) -> Option<Directory> {
+    pub(super) fn first_directory(&self, id: BrokerId) -> Option<Directory> {
         let now = self.0.now.borrow();
         now.peers.iter().find(|peer| peer.id == id.0).map(|peer| Directory(peer.directory))
     }
 
     /// The id and the directory of each peer that was met.
-    pub fn peers(&self) -> Vec<(i32, [u8; 16])> {
+    pub(super) fn peers(&self) -> Vec<(i32, [u8; 16])> {
         self.0.now.borrow().peers.iter().map(|peer| (peer.id, peer.directory)).collect()
     }
 
     /// A peer, as it was last met.
-    pub fn peer(&self, id: BrokerId, directory: Directory) -> Option<PeerV2> {
+    pub(super) fn peer(&self, id: BrokerId, directory: Directory) -> Option<PeerV2> {
         let now = self.0.now.borrow();
         now.peers.iter().find(|peer| peer.id == id.0 && peer.directory == directory.0).cloned()
     }
 
     /// Saves a peer. Beyond `max` peers, first evicts those for which `stays` is false.
-    pub async fn save_peer(
+    pub(super) async fn save_peer(
         &self,
         peer: PeerV2,
         max: usize,
@@ -364,7 +364,7 @@ impl<E: Env> HardState<E> {
 
     /// Begins a run to announce to the peers. Returns its number and the words that may identify
     /// it; the last word is new.
-    pub async fn begin_run(&self, word: u64) -> io::Result<(u64, Vec<u64>)> {
+    pub(super) async fn begin_run(&self, word: u64) -> io::Result<(u64, Vec<u64>)> {
         self.update(|facts| {
             if facts.words.len() >= WORDS_MAX {
                 facts.words.remove(0);
@@ -377,7 +377,7 @@ impl<E: Env> HardState<E> {
     }
 
     /// Records that a peer knows run `run`, so the next run gets the next number.
-    pub async fn save_run(&self, run: u64) -> io::Result<()> {
+    pub(super) async fn save_run(&self, run: u64) -> io::Result<()> {
         self.update(|facts| (facts.run, facts.words) = (run, Vec::new())).await
     }
 }

@@ -82,7 +82,7 @@ impl From<LogIdV1> for LogId {
 
 impl VoteV1 {
     /// The number of the quorum that it was cast in.
-    pub fn number(&self) -> u32 {
+    pub(super) fn number(&self) -> u32 {
         number_of(self.term)
     }
 }
@@ -152,7 +152,7 @@ impl From<&Entry> for EntryV1 {
 
 impl EntryV1 {
     /// Its approximate size in a log, in bytes.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         let payload = match &self.payload {
             PayloadV1::Blank => 0,
             PayloadV1::Decided { records, .. } => {
@@ -164,7 +164,7 @@ impl EntryV1 {
     }
 
     /// The entry.
-    pub fn restore(self) -> Result<Entry, String> {
+    pub(super) fn restore(self) -> Result<Entry, String> {
         let payload = match self.payload {
             PayloadV1::Blank => Payload::Blank,
             PayloadV1::Decided { wall, records } => {

@@ -125,7 +125,7 @@ type Done = oneshot::Sender<io::Result<()>>;
 
 impl<E: Env> Entries<E> {
     /// Opens the log in `dir` and begins to write. The directory above exists.
-    pub async fn open(
+    pub(super) async fn open(
         env: &E,
         dir: &Path,
         facts: &HardState<E>,
@@ -151,23 +151,23 @@ impl<E: Env> Entries<E> {
     }
 
     /// Index of the first entry that is kept.
-    pub fn first(&self) -> u64 {
+    pub(super) fn first(&self) -> u64 {
         self.0.kept.borrow().first
     }
 
     /// Index of the next entry.
-    pub fn end(&self) -> u64 {
+    pub(super) fn end(&self) -> u64 {
         self.0.kept.borrow().end()
     }
 
     /// The last entry's id, or the last purged one if the log is empty.
-    pub fn last(&self) -> Option<LogId> {
+    pub(super) fn last(&self) -> Option<LogId> {
         let last = self.0.kept.borrow().entries.back().map(|entry| entry.log_id);
         last.or_else(|| self.0.facts.purged())
     }
 
     /// Entries of a range, as far as they are kept.
-    pub fn read(&self, range: Range<u64>) -> Vec<Entry> {
+    pub(super) fn read(&self, range: Range<u64>) -> Vec<Entry> {
         let kept = self.0.kept.borrow();
         // A snapshot from the leader may end far behind the last entry.
         let at = |index: u64| (index.clamp(kept.first, kept.end()) - kept.first) as usize;
@@ -176,23 +176,23 @@ impl<E: Env> Entries<E> {
     }
 
     /// The last membership that was appended, if it stands at `from` or later.
-    pub fn membership(&self, from: u64) -> Option<Membership> {
+    pub(super) fn membership(&self, from: u64) -> Option<Membership> {
         let memberships = self.0.memberships.borrow();
         memberships.last().filter(|(at, _)| *at >= from).map(|(_, membership)| membership.clone())
     }
 
     /// Bytes of records of the entries from `from` on.
-    pub fn record_bytes_from(&self, from: u64) -> u64 {
+    pub(super) fn record_bytes_from(&self, from: u64) -> u64 {
         self.read(from..u64::MAX).iter().map(record_bytes).sum()
     }
 
     /// Bytes of records that were found and appended so far.
-    pub fn record_bytes(&self) -> u64 {
+    pub(super) fn record_bytes(&self) -> u64 {
         self.0.record_bytes.get()
     }
 
     /// Appends entries that follow the last one; `done` hears of it when they are durable.
-    pub fn append(&self, entries: Vec<Entry>, done: IOFlushed<Types>) {
+    pub(super) fn append(&self, entries: Vec<Entry>, done: IOFlushed<Types>) {
         let mut done = Some(done);
         if is_active(Mutant::AcknowledgeEarly) {
             done.take().into_iter().for_each(|done| done.io_completed(Ok(())));
@@ -218,25 +218,25 @@ impl<E: Env> Entries<E> {
     }
 
     /// Removes all entries from index `end` on. The removal is durable when this returns.
-    pub async fn truncate(&self, end: u64) -> io::Result<()> {
+    pub(super) async fn truncate(&self, end: u64) -> io::Result<()> {
         self.0.kept.borrow_mut().truncate(end);
         self.0.memberships.borrow_mut().retain(|(at, _)| *at < end);
         self.ask(|done| Command::Truncate { end, done }).await
     }
 
     /// Purges all entries up to and including `upto`, which may lie beyond the log's end.
-    pub async fn purge(&self, upto: LogId) -> io::Result<()> {
+    pub(super) async fn purge(&self, upto: LogId) -> io::Result<()> {
         self.0.kept.borrow_mut().purge(upto.index + 1);
         self.ask(|done| Command::Purge { upto, done }).await
     }
 
     /// Makes room for entries of so many bytes on the wire, or says that there is none.
-    pub async fn reserve(&self, bytes: u64) -> io::Result<()> {
+    pub(super) async fn reserve(&self, bytes: u64) -> io::Result<()> {
         self.ask(|done| Command::Reserve { bytes, done }).await
     }
 
     /// How full the volume is. It looks again only if it lacked room at the last reservation.
-    pub async fn room(&self) -> Room {
+    pub(super) async fn room(&self) -> Room {
         if self.0.room.get() != Room::Enough {
             // The next reservation reports an error again.
             let _ = self.reserve(0).await;
@@ -245,12 +245,12 @@ impl<E: Env> Entries<E> {
     }
 
     /// Waits until everything that was appended before is on the device.
-    pub async fn settle(&self) -> io::Result<()> {
+    pub(super) async fn settle(&self) -> io::Result<()> {
         self.ask(|done| Command::Settle { done }).await
     }
 
     /// Stops the writer after its queued commands.
-    pub fn close(&self) {
+    pub(super) fn close(&self) {
         self.0.work.close();
     }
 

@@ -61,7 +61,7 @@ pub(super) struct State {
 
 impl State {
     /// Nothing is applied yet.
-    pub fn begin(found: Option<Snapshot>) -> State {
+    pub(super) fn begin(found: Option<Snapshot>) -> State {
         State { found: RefCell::new(found), ..State::default() }
     }
 
@@ -72,13 +72,17 @@ impl State {
     }
 
     /// The membership that is committed.
-    pub fn membership(&self) -> StoredMembership {
+    pub(super) fn membership(&self) -> StoredMembership {
         self.membership.borrow().clone()
     }
 }
 
 impl<E: Env, S: Memory> Applier<E, S> {
-    pub fn new(memory: &Rc<S>, snapshots: &Snapshots<E>, state: &Rc<State>) -> Applier<E, S> {
+    pub(super) fn new(
+        memory: &Rc<S>,
+        snapshots: &Snapshots<E>,
+        state: &Rc<State>,
+    ) -> Applier<E, S> {
         Applier { memory: memory.clone(), snapshots: snapshots.clone(), state: state.clone() }
     }
 

@@ -97,7 +97,7 @@ impl<E: Env> Drop for Founding<E> {
 }
 
 impl<E: Env> Peers<E> {
-    pub fn new(
+    pub(super) fn new(
         env: &E,
         options: &Options,
         facts: &HardState<E>,
@@ -128,18 +128,18 @@ impl<E: Env> Peers<E> {
     }
 
     /// The time on this node.
-    pub fn now(&self) -> Instant {
+    pub(super) fn now(&self) -> Instant {
         self.0.env.now()
     }
 
     /// Whether this node has anything of a quorum's log.
-    pub fn has_log(&self) -> bool {
+    pub(super) fn has_log(&self) -> bool {
         let (log, state) = (&self.0.log, &self.0.state);
         log.last().is_some() || state.last.borrow().is_some() || state.found.borrow().is_some()
     }
 
     /// The number of the quorum whose log this node has, or in which it voted; 0 without one.
-    pub fn number(&self) -> u32 {
+    pub(super) fn number(&self) -> u32 {
         let voted = || self.0.facts.vote().map_or(0, |vote| number_of(vote.leader_id.term));
         self.last().map_or_else(voted, |last| number_of(term_of(&last)))
     }
@@ -149,20 +149,20 @@ impl<E: Env> Peers<E> {
     }
 
     /// Whether a member with this node's id is this node, and not one that it replaces.
-    pub fn is_me(&self, member: &Voter) -> bool {
+    pub(super) fn is_me(&self, member: &Voter) -> bool {
         member.directory.is_none_or(|directory| directory == self.0.facts.directory())
             || is_active(Mutant::CampaignAsPredecessor)
     }
 
     /// Whether this node has the lowest id of several configured voters.
-    pub fn is_first(&self) -> bool {
+    pub(super) fn is_first(&self) -> bool {
         let named = &self.0.options.voters;
         let first = named.iter().map(|(id, _)| *id).min();
         named.len() > 1 && first == Some(self.0.me)
     }
 
     /// Where this node listens, if its settings or the membership say so.
-    pub fn own_endpoint(&self) -> String {
+    pub(super) fn own_endpoint(&self) -> String {
         let own = self.0.options.voters.iter().find(|(id, _)| *id == self.0.me);
         let as_member = || {
             let member = self.newest().get_node(&self.0.me).cloned()?;
@@ -172,26 +172,26 @@ impl<E: Env> Peers<E> {
     }
 
     /// Whether the addresses in the log are those of another place: see [`super::addresses`].
-    pub fn is_relocated(&self) -> bool {
+    pub(super) fn is_relocated(&self) -> bool {
         self.0.addresses.borrow().is_relocated(&self.newest())
     }
 
     /// The address of a member for brokers and operators.
-    pub fn published(&self, members: &Membership, id: BrokerId) -> String {
+    pub(super) fn published(&self, members: &Membership, id: BrokerId) -> String {
         self.0.addresses.borrow().published(members, id)
     }
 
-    pub fn pin_addresses(&self) {
+    pub(super) fn pin_addresses(&self) {
         self.0.addresses.borrow_mut().is_pinned = true;
     }
 
     /// The directory that should answer under an id, where that is known.
-    pub fn expected(&self, id: BrokerId) -> Option<Directory> {
+    pub(super) fn expected(&self, id: BrokerId) -> Option<Directory> {
         self.0.replacements.borrow().get(&id).copied().or_else(|| self.directory(id))
     }
 
     /// The addresses at which to look for a node. One that is neither a member nor configured has none.
-    pub fn candidates(&self, id: BrokerId) -> Vec<String> {
+    pub(super) fn candidates(&self, id: BrokerId) -> Vec<String> {
         let newest = self.newest();
         let is_named = self.0.options.voters.iter().any(|(named, _)| *named == id);
         if id == self.0.me || !(is_named || newest.get_node(&id).is_some()) {
@@ -202,7 +202,7 @@ impl<E: Env> Peers<E> {
 
     /// The address at which a peer has welcomed this run. The welcome of an unexpected directory
     /// lapses when there is another address to try.
-    pub fn welcomed_at(&self, id: BrokerId) -> Option<String> {
+    pub(super) fn welcomed_at(&self, id: BrokerId) -> Option<String> {
         let welcomed = self.0.welcomed.borrow();
         let welcome = welcomed.get(&id)?;
         let holds = self.expected(id).is_none_or(|expected| expected == welcome.directory)
@@ -211,7 +211,7 @@ impl<E: Env> Peers<E> {
     }
 
     /// A peer has not answered. If it may listen elsewhere, a new greeting looks for it.
-    pub fn on_silent(&self, id: BrokerId) {
+    pub(super) fn on_silent(&self, id: BrokerId) {
         let Some(address) = self.welcomed_at(id) else { return };
         if self.candidates(id).iter().any(|other| *other != address) {
             self.0.welcomed.borrow_mut().remove(&id);
@@ -220,7 +220,7 @@ impl<E: Env> Peers<E> {
 
     /// The nodes to greet now, and their addresses. A node that is to begin a quorum asks all at
     /// once, each time.
-    pub fn to_greet(&self) -> BTreeMap<BrokerId, Vec<String>> {
+    pub(super) fn to_greet(&self) -> BTreeMap<BrokerId, Vec<String>> {
         let newest = self.newest();
         let named = self.0.options.voters.iter().map(|(id, _)| *id);
         let asks_all = !self.has_log() && self.is_first();
@@ -229,21 +229,21 @@ impl<E: Env> Peers<E> {
         due.map(|id| (id, self.candidates(id))).filter(|(_, all)| !all.is_empty()).collect()
     }
 
-    pub fn word(&self) -> Option<u64> {
+    pub(super) fn word(&self) -> Option<u64> {
         self.0.word.get()
     }
 
-    pub fn set_word(&self, word: u64) {
+    pub(super) fn set_word(&self, word: u64) {
         self.0.word.set(Some(word));
     }
 
     /// To be given to [`Peers::stir_after`].
-    pub fn stirred(&self) -> u64 {
+    pub(super) fn stirred(&self) -> u64 {
         self.0.stir.value()
     }
 
     /// Waits for a reason to greet at once that came after `seen`.
-    pub async fn stir_after(&self, seen: u64) {
+    pub(super) async fn stir_after(&self, seen: u64) {
         let _ = self.0.stir.reach(seen + 1).await;
     }
 
@@ -252,7 +252,7 @@ impl<E: Env> Peers<E> {
     }
 
     /// Notes that a peer has welcomed this run.
-    pub fn welcomed_by(&self, id: BrokerId, welcome: Welcome) {
+    pub(super) fn welcomed_by(&self, id: BrokerId, welcome: Welcome) {
         if self.expected(id) == Some(welcome.directory) {
             self.0.addresses.borrow_mut().on_reached(id, &welcome.address);
         }
@@ -262,7 +262,7 @@ impl<E: Env> Peers<E> {
     }
 
     /// Records that a peer knows this run.
-    pub async fn note_run(&self, run: u64) -> io::Result<()> {
+    pub(super) async fn note_run(&self, run: u64) -> io::Result<()> {
         match self.0.is_known.replace(true) {
             true => Ok(()),
             false => self.0.facts.save_run(run).await,
@@ -271,7 +271,7 @@ impl<E: Env> Peers<E> {
 
     /// Waits until the peer has welcomed this run. A node that is neither a member nor configured
     /// cannot be greeted.
-    pub async fn welcome(&self, id: BrokerId) {
+    pub(super) async fn welcome(&self, id: BrokerId) {
         loop {
             let seen = self.0.welcomes.value();
             if self.welcomed_at(id).is_some() || self.candidates(id).is_empty() {
@@ -286,7 +286,7 @@ impl<E: Env> Peers<E> {
 
     /// Lets a request of quorum `number` through to openraft. The caller must keep the result until
     /// openraft has answered.
-    pub async fn pass(&self, from: BrokerId, number: u32) -> Result<Pass, RefusalV1> {
+    pub(super) async fn pass(&self, from: BrokerId, number: u32) -> Result<Pass, RefusalV1> {
         let patience = self.0.options.election_timeout;
         let late = async {
             self.0.env.sleep_until(self.0.env.now().after(patience)).await;
@@ -308,7 +308,7 @@ impl<E: Env> Peers<E> {
     }
 
     /// Starts founding a quorum; `None` if another quorum may already have claimed this node.
-    pub fn found(&self) -> Option<Founding<E>> {
+    pub(super) fn found(&self) -> Option<Founding<E>> {
         if self.has_log() || self.0.answering.inside() > 0 || self.0.founding.replace(true) {
             return None;
         }
@@ -323,7 +323,12 @@ impl<E: Env> Peers<E> {
     }
 
     /// Whether a greeting comes from a member's directory, and from another run than this node knows.
-    pub fn is_unknown_run(&self, from: (BrokerId, Directory), run: u64, words: &[u64]) -> bool {
+    pub(super) fn is_unknown_run(
+        &self,
+        from: (BrokerId, Directory),
+        run: u64,
+        words: &[u64],
+    ) -> bool {
         let (id, directory) = from;
         let known = self.0.facts.peer(id, directory);
         self.directory(id) == Some(directory)
@@ -332,7 +337,7 @@ impl<E: Env> Peers<E> {
     }
 
     /// Answers a greeting. Each run is remembered before it is welcomed.
-    pub async fn greeted(
+    pub(super) async fn greeted(
         &self,
         from: (BrokerId, Directory),
         run: u64,
@@ -373,14 +378,14 @@ impl<E: Env> Peers<E> {
     }
 
     /// The newest membership that this node has heard of, committed or not.
-    pub fn newest(&self) -> Membership {
+    pub(super) fn newest(&self) -> Membership {
         let committed = self.0.state.membership();
         let from = committed.log_id().map_or(0, |id| id.index + 1);
         self.0.log.membership(from).unwrap_or_else(|| committed.membership().clone())
     }
 
     /// The directory that a node must have, where that is known.
-    pub fn directory(&self, id: BrokerId) -> Option<Directory> {
+    pub(super) fn directory(&self, id: BrokerId) -> Option<Directory> {
         let newest = self.newest();
         let member = newest.get_node(&id)?;
         member.directory.or_else(|| self.met(id))
@@ -391,13 +396,13 @@ impl<E: Env> Peers<E> {
     }
 
     /// Whether a node's directory stands in the membership.
-    pub fn is_introduced(&self, id: BrokerId) -> bool {
+    pub(super) fn is_introduced(&self, id: BrokerId) -> bool {
         let membership = self.newest();
         membership.get_node(&id).is_some_and(|voter| voter.directory.is_some())
     }
 
     /// Whether a majority of the voters is introduced.
-    pub fn is_majority_introduced(&self) -> bool {
+    pub(super) fn is_majority_introduced(&self) -> bool {
         let membership = self.newest();
         membership.get_joint_config().iter().all(|voters| {
             let introduced = |id: &&BrokerId| {
@@ -409,7 +414,7 @@ impl<E: Env> Peers<E> {
 
     /// Members whose directory is known here and does not stand in the membership, and those that
     /// listen elsewhere than it says. A relocated node replaces all addresses at once.
-    pub fn to_introduce(&self) -> BTreeMap<BrokerId, Voter> {
+    pub(super) fn to_introduce(&self) -> BTreeMap<BrokerId, Voter> {
         let newest = self.newest();
         let changed = newest.nodes().filter_map(|(id, voter)| {
             let is_me = *id == self.0.me;
@@ -429,17 +434,17 @@ impl<E: Env> Peers<E> {
     }
 
     /// The nodes that cannot be worked with, and why.
-    pub fn trouble(&self) -> BTreeMap<BrokerId, Refusal> {
+    pub(super) fn trouble(&self) -> BTreeMap<BrokerId, Refusal> {
         self.0.trouble.borrow().clone()
     }
 
     /// Forgets why a node could not be worked with.
-    pub fn clear_trouble(&self, id: BrokerId) {
+    pub(super) fn clear_trouble(&self, id: BrokerId) {
         self.0.trouble.borrow_mut().remove(&id);
     }
 
     /// A request that carries this node's identity.
-    pub fn ask(&self, to: BrokerId, body: AskBodyV1) -> AskV1 {
+    pub(super) fn ask(&self, to: BrokerId, body: AskBodyV1) -> AskV1 {
         let facts = &self.0.facts;
         AskV1 {
             cluster: facts.cluster(),
@@ -452,24 +457,24 @@ impl<E: Env> Peers<E> {
     }
 
     /// A follower has answered an append.
-    pub fn on_appended(&self, id: BrokerId, has_room: bool, is_lagging: bool) {
+    pub(super) fn on_appended(&self, id: BrokerId, has_room: bool, is_lagging: bool) {
         self.0.room.borrow_mut().insert(id, has_room.then(|| self.0.env.now()));
         let mut lagging = self.0.lagging.borrow_mut();
         let _ = if is_lagging { lagging.insert(id) } else { lagging.remove(&id) };
     }
 
     /// Whether a follower has last said that its disk is slow to write.
-    pub fn is_lagging(&self, id: BrokerId) -> bool {
+    pub(super) fn is_lagging(&self, id: BrokerId) -> bool {
         self.0.lagging.borrow().contains(&id)
     }
 
     /// The messages that openraft has not answered yet.
-    pub fn unanswered(&self) -> u64 {
+    pub(super) fn unanswered(&self) -> u64 {
         self.0.answering.inside()
     }
 
     /// Whether this leader cannot commit without a follower that is short of space.
-    pub fn needs_a_full_one(&self) -> bool {
+    pub(super) fn needs_a_full_one(&self) -> bool {
         let (room, now) = (self.0.room.borrow(), self.0.env.now());
         if room.values().all(Option::is_some) {
             return false;
@@ -482,13 +487,13 @@ impl<E: Env> Peers<E> {
     }
 
     /// A response that carries this node's identity.
-    pub fn reply(&self, body: ReplyBodyV1) -> ReplyV1 {
+    pub(super) fn reply(&self, body: ReplyBodyV1) -> ReplyV1 {
         ReplyV1 { from: self.0.me.0, directory: self.0.facts.directory().0, body }
     }
 
     /// Checks that a request is for this node and from the node that it claims. The first claim is
     /// trusted and stored.
-    pub async fn admit(&self, ask: &AskV1) -> io::Result<Result<(), RefusalV1>> {
+    pub(super) async fn admit(&self, ask: &AskV1) -> io::Result<Result<(), RefusalV1>> {
         let facts = &self.0.facts;
         if let (Some(mine), Some(theirs)) = (facts.cluster(), &ask.cluster)
             && mine != *theirs
@@ -537,7 +542,11 @@ impl<E: Env> Peers<E> {
     }
 
     /// Checks that a response is from the node that was asked.
-    pub async fn check(&self, asked: BrokerId, reply: &ReplyV1) -> io::Result<Result<(), Refusal>> {
+    pub(super) async fn check(
+        &self,
+        asked: BrokerId,
+        reply: &ReplyV1,
+    ) -> io::Result<Result<(), Refusal>> {
         if reply.from != asked.0 {
             return Ok(Err(self.note(asked, Refusal::OtherNode(BrokerId(reply.from)))));
         }

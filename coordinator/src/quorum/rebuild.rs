@@ -48,7 +48,11 @@ pub(crate) struct StoredLog<E: Env> {
 
 impl<E: Env> StoredLog<E> {
     /// Reads the directory, and writes no more than a start would.
-    pub async fn open(env: &E, dir: &Path, options: &Options) -> Result<StoredLog<E>, OpenError> {
+    pub(crate) async fn open(
+        env: &E,
+        dir: &Path,
+        options: &Options,
+    ) -> Result<StoredLog<E>, OpenError> {
         let found = Found::look(env, dir, options, &World::new(env)).await?;
         let (mut contents, mut members) = (Vec::new(), Membership::default());
         let (mut last, mut changed_at, mut entries) = (None, None, Vec::new());
@@ -87,24 +91,24 @@ impl<E: Env> StoredLog<E> {
         Ok(StoredLog { env, me, endpoint, found, members, last, contents, changed_at })
     }
 
-    pub fn voters(&self) -> Vec<BrokerId> {
+    pub(crate) fn voters(&self) -> Vec<BrokerId> {
         self.members.voter_ids().collect()
     }
 
     /// The term of its last entry, as operators see it.
-    pub fn term(&self) -> u64 {
+    pub(crate) fn term(&self) -> u64 {
         self.last.map_or(0, |last| count_of(term_of(&last)))
     }
 
     /// The offset at which the new quorum's log begins.
-    pub fn next_start(&self) -> Offset {
+    pub(crate) fn next_start(&self) -> Offset {
         let end = Offset::new(self.last.map_or(0, |last| last.index + 1));
         Offset::new((rebuilds_at(end) + 1) * OFFSET_LEAP)
     }
 
     /// Replaces the log by `snapshot`, the state as of [`StoredLog::next_start`]. Before that is
     /// durable, a crash leaves the old log whole, and this can be repeated.
-    pub async fn rebuild(self, snapshot: &[u8]) -> io::Result<()> {
+    pub(crate) async fn rebuild(self, snapshot: &[u8]) -> io::Result<()> {
         let Found { facts, snapshots, log, .. } = &self.found;
         let logged = self.members.nodes().filter_map(|(id, it)| Some((id.0, it.directory?.0)));
         let (logged, own) = (Vec::from_iter(logged), facts.directory());

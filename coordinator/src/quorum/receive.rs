@@ -60,7 +60,7 @@ pub(super) struct Incoming {
 
 impl<E: Env, S: Memory> Receiving<E, S> {
     /// The response to a message. Never fails: a refusal is a response too.
-    pub async fn receive(&self, message: &[u8]) -> Vec<u8> {
+    pub(super) async fn receive(&self, message: &[u8]) -> Vec<u8> {
         let arrived_at = self.peers.now();
         let body = match AskV1::decode(message) {
             Err(error) => ReplyBodyV1::Refused(RefusalV1::Unreadable(error.to_string())),

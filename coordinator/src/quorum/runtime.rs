@@ -26,10 +26,10 @@ mod mutex;
 pub(super) mod oneshot;
 mod watch;
 
-pub use mpsc::Channels;
-pub use mutex::{Guard, Lock};
-pub use oneshot::{Dropped, Oneshots};
-pub use watch::Watches;
+pub(crate) use mpsc::Channels;
+pub(crate) use mutex::{Guard, Lock};
+pub(crate) use oneshot::{Dropped, Oneshots};
+pub(crate) use watch::Watches;
 
 thread_local! {
     /// The environment of the future that is being polled.
@@ -65,21 +65,21 @@ impl<E: Env> Seam for E {
 
 /// The environment that a quorum runs in. Cloning shares it.
 #[derive(Clone)]
-pub struct World(Rc<dyn Seam>);
+pub(crate) struct World(Rc<dyn Seam>);
 
 impl World {
     /// Wraps an environment.
-    pub fn new<E: Env>(env: &E) -> World {
+    pub(crate) fn new<E: Env>(env: &E) -> World {
         World(Rc::new(env.clone()))
     }
 
     /// A future that runs in this environment, wherever it is polled.
-    pub fn within<F: Future>(&self, future: F) -> Within<F> {
+    pub(crate) fn within<F: Future>(&self, future: F) -> Within<F> {
         Within { world: self.clone(), future: Some(Box::pin(future)) }
     }
 
     /// Runs `what` in this environment.
-    pub fn enter<T>(&self, what: impl FnOnce() -> T) -> T {
+    pub(crate) fn enter<T>(&self, what: impl FnOnce() -> T) -> T {
         let before = CURRENT.with(|current| current.replace(Some(self.clone())));
         let _restore = Restore(before);
         what()
@@ -104,7 +104,7 @@ impl Drop for Restore {
 }
 
 /// A future that runs in one environment.
-pub struct Within<F> {
+pub(crate) struct Within<F> {
     world: World,
     /// Taken when it is dropped.
     future: Option<Pin<Box<F>>>,

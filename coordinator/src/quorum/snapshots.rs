@@ -72,7 +72,7 @@ pub(super) fn end_of(meta: &SnapshotMeta) -> u64 {
 
 impl<E: Env> Snapshots<E> {
     /// The snapshots in `dir`, which must exist.
-    pub fn new(env: &E, dir: &Path) -> Snapshots<E> {
+    pub(super) fn new(env: &E, dir: &Path) -> Snapshots<E> {
         let (env, dir, writing) = (env.clone(), dir.to_owned(), Lock::new(None));
         Snapshots(Rc::new(Inner { env, dir, writing }))
     }
@@ -80,7 +80,7 @@ impl<E: Env> Snapshots<E> {
     /// The newest intact snapshot. Damaged ones are skipped and set aside; the log then shows
     /// whether it holds their entries. Older ones that a crash left behind are removed. A snapshot
     /// from a newer release is an error, and stays.
-    pub async fn newest(&self) -> io::Result<Option<Snapshot>> {
+    pub(super) async fn newest(&self) -> io::Result<Option<Snapshot>> {
         // An observer may ask while the next snapshot is replacing the one that is read here.
         let _writing = self.0.writing.lock().await;
         for end in self.ends().await?.into_iter().rev() {
@@ -117,7 +117,7 @@ impl<E: Env> Snapshots<E> {
     }
 
     /// Writes one so that it survives power loss, and removes all but the newest.
-    pub async fn save(&self, meta: &SnapshotMeta, body: &[u8]) -> io::Result<()> {
+    pub(super) async fn save(&self, meta: &SnapshotMeta, body: &[u8]) -> io::Result<()> {
         let mut received = self.0.writing.lock().await;
         let (env, dir) = (&self.0.env, &self.0.dir);
         let path = self.path(end_of(meta));
@@ -134,7 +134,7 @@ impl<E: Env> Snapshots<E> {
     }
 
     /// Fails with [`io::ErrorKind::StorageFull`] if the device has no room for so many bytes now.
-    pub async fn check_room(&self, bytes: u64) -> io::Result<()> {
+    pub(super) async fn check_room(&self, bytes: u64) -> io::Result<()> {
         match self.0.env.space(&self.0.dir).await {
             Ok(space) if space.usable_bytes < bytes => Err(io::ErrorKind::StorageFull.into()),
             _ => Ok(()),
@@ -142,7 +142,7 @@ impl<E: Env> Snapshots<E> {
     }
 
     /// Writes the leader's snapshot ahead, so that [`Snapshots::save`] needs no room for it.
-    pub async fn receive(&self, meta: &SnapshotMeta, body: &[u8]) -> io::Result<()> {
+    pub(super) async fn receive(&self, meta: &SnapshotMeta, body: &[u8]) -> io::Result<()> {
         let mut received = self.0.writing.lock().await;
         if received.as_ref() != Some(meta) {
             *received = None;
@@ -153,7 +153,7 @@ impl<E: Env> Snapshots<E> {
     }
 
     /// Removes the files of snapshots that were not finished or not installed.
-    pub async fn discard(&self) -> io::Result<()> {
+    pub(super) async fn discard(&self) -> io::Result<()> {
         let mut received = self.0.writing.lock().await;
         *received = None;
         self.0.env.remove_if_there(&self.0.dir.join(UNFINISHED)).await?;
@@ -171,13 +171,13 @@ impl<E: Env> Snapshots<E> {
     }
 
     /// Waits until none is being written.
-    pub async fn settle(&self) {
+    pub(super) async fn settle(&self) {
         drop(self.0.writing.lock().await);
     }
 
     /// The index below which the log is not needed any more: as long as there is one snapshot
     /// only, the log is its substitute.
-    pub async fn covered(&self) -> io::Result<Option<u64>> {
+    pub(super) async fn covered(&self) -> io::Result<Option<u64>> {
         let ends = self.ends().await?;
         Ok((ends.len() >= KEPT).then(|| ends[ends.len() - KEPT]))
     }

@@ -145,14 +145,14 @@ impl ReplyBodyV1 {
     }
 
     /// The number of the quorum that a response refers to; 0 if none.
-    pub fn number(&self) -> u32 {
+    pub(super) fn number(&self) -> u32 {
         self.vote().map_or(0, VoteV1::number)
     }
 }
 
 impl AskBodyV1 {
     /// The number of the quorum that a request comes from; `None` if it grants nothing.
-    pub fn number(&self) -> Option<u32> {
+    pub(super) fn number(&self) -> Option<u32> {
         let vote = match self {
             AskBodyV1::PreVote(ask) | AskBodyV1::Vote(ask) => &ask.vote,
             AskBodyV1::Append { vote, .. } | AskBodyV1::Snapshot { vote, .. } => vote,
@@ -164,7 +164,7 @@ impl AskBodyV1 {
 
     /// Whether the sender's log supersedes one that ends with `last`: it was elected in that term
     /// or a later one, or it is a candidate with a newer log.
-    pub fn is_ahead_of(&self, last: Option<LogId>) -> bool {
+    pub(super) fn is_ahead_of(&self, last: Option<LogId>) -> bool {
         match self {
             AskBodyV1::PreVote(ask) | AskBodyV1::Vote(ask) => ask.last.map(LogId::from) > last,
             AskBodyV1::Append { vote, .. }
@@ -258,21 +258,21 @@ impl From<RefusalV1> for Refusal {
 }
 
 impl AskV1 {
-    pub fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         seal(ASK_MAGIC, VERSION, self)
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<AskV1, SealError> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<AskV1, SealError> {
         unseal(ASK_MAGIC, VERSION, bytes)
     }
 }
 
 impl ReplyV1 {
-    pub fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         seal(REPLY_MAGIC, VERSION, self)
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<ReplyV1, SealError> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<ReplyV1, SealError> {
         unseal(REPLY_MAGIC, VERSION, bytes)
     }
 }

@@ -28,7 +28,7 @@ use crate::machine::{Machine, Moment, Observed, Outcome, Token};
 const SLICE_PAUSE: Duration = Duration::from_micros(1);
 
 /// The log under a machine.
-pub trait Log<M: Machine, C: PendingCommit> {
+pub(crate) trait Log<M: Machine, C: PendingCommit> {
     /// The state after all appended records, committed or not.
     fn hard(&self) -> impl Deref<Target = M::Replicated>;
     /// Appends and applies all records, or none.
@@ -40,13 +40,13 @@ pub trait Log<M: Machine, C: PendingCommit> {
 }
 
 /// A commit that may still fail.
-pub trait PendingCommit: Clone + 'static {
+pub(crate) trait PendingCommit: Clone + 'static {
     /// Waits for the commit and returns its exclusive end.
     async fn wait(&self) -> Result<Offset, RequestError>;
 }
 
 /// Drives one machine on one shard.
-pub struct Driver<E: Env, M: Machine, C> {
+pub(crate) struct Driver<E: Env, M: Machine, C> {
     env: E,
     config: RefCell<M::Config>,
     sink: Rc<dyn Fn(M::Effect)>,
@@ -89,7 +89,7 @@ impl<R, C> Waiter<R, C> {
 
 impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     /// `sink` receives the effects of committed decisions.
-    pub fn new(env: &E, config: M::Config, sink: impl Fn(M::Effect) + 'static) -> Self {
+    pub(crate) fn new(env: &E, config: M::Config, sink: impl Fn(M::Effect) + 'static) -> Self {
         let (soft, queued, waiting) = Default::default();
         let state = State { soft, begun: false, next_token: 0, queued, waiting, ended: None };
         let (sink, activity) = (Rc::new(sink), Watch::new(0));
@@ -97,12 +97,12 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     }
 
     /// Changes the settings for later decisions.
-    pub fn configure(&self, change: impl FnOnce(&mut M::Config)) {
+    pub(crate) fn configure(&self, change: impl FnOnce(&mut M::Config)) {
         change(&mut self.config.borrow_mut());
     }
 
     /// Decides a request now.
-    pub fn decide(
+    pub(crate) fn decide(
         &self,
         log: &mut impl Log<M, C>,
         request: M::Request,
@@ -113,19 +113,19 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     }
 
     /// Queues a request for [`Driver::decide_next`].
-    pub fn enqueue(&self, request: M::Request) -> Result<Waiting<'_, M, C>, RequestError> {
+    pub(crate) fn enqueue(&self, request: M::Request) -> Result<Waiting<'_, M, C>, RequestError> {
         let waiting = self.admit()?;
         self.state.borrow_mut().queued.push_back((waiting.token, request));
         self.activity.raise(self.activity.value() + 1);
         Ok(waiting)
     }
 
-    pub fn has_queued(&self, is_wanted: impl Fn(&M::Request) -> bool) -> bool {
+    pub(crate) fn has_queued(&self, is_wanted: impl Fn(&M::Request) -> bool) -> bool {
         self.state.borrow().queued.iter().any(|(_, request)| is_wanted(request))
     }
 
     /// Decides the oldest such request in the queue. False: there is none.
-    pub fn decide_next(
+    pub(crate) fn decide_next(
         &self,
         log: &mut impl Log<M, C>,
         is_wanted: impl Fn(&M::Request) -> bool,
@@ -162,7 +162,7 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     }
 
     /// Sets the soft state up if it is new, or does the next step of that. After an error it is new again.
-    pub fn begin(&self, log: &mut impl Log<M, C>) -> Result<(), ProposeError> {
+    pub(crate) fn begin(&self, log: &mut impl Log<M, C>) -> Result<(), ProposeError> {
         if std::mem::replace(&mut self.state.borrow_mut().begun, true) && !self.is_beginning() {
             return Ok(());
         }
@@ -172,64 +172,64 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         })
     }
 
-    pub fn with_soft<T>(&self, look: impl FnOnce(&M::Volatile) -> T) -> T {
+    pub(crate) fn with_soft<T>(&self, look: impl FnOnce(&M::Volatile) -> T) -> T {
         look(&self.state.borrow().soft)
     }
 
-    pub fn change_soft(&self, change: impl FnOnce(&mut M::Volatile)) {
+    pub(crate) fn change_soft(&self, change: impl FnOnce(&mut M::Volatile)) {
         change(&mut self.state.borrow_mut().soft);
     }
 
     /// Whether its soft state is set up, and has no request parked in it.
-    pub fn is_steady(&self) -> bool {
+    pub(crate) fn is_steady(&self) -> bool {
         let is_parked =
             self.state.borrow().waiting.values().any(|it| matches!(it, Waiter::Open(Some(_))));
         self.has_begun() && !self.is_beginning() && !self.has_ended() && !is_parked
     }
 
     /// Whether no reply and no effect waits for a commit. The task of an effect has a clone of the sink.
-    pub fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_at_rest(&self) -> bool {
         self.state.borrow().waiting.is_empty() && Rc::strong_count(&self.sink) == 1
     }
 
     /// Takes the soft state and the next token. The state may still name the tokens of callers that have left.
-    pub fn take_soft(&self) -> (M::Volatile, u64) {
+    pub(crate) fn take_soft(&self) -> (M::Volatile, u64) {
         let state = &mut *self.state.borrow_mut();
         (std::mem::take(&mut state.soft), state.next_token)
     }
 
-    pub fn put_soft(&self, soft: M::Volatile, next_token: u64) {
+    pub(crate) fn put_soft(&self, soft: M::Volatile, next_token: u64) {
         let state = &mut *self.state.borrow_mut();
         (state.soft, state.next_token, state.begun) = (soft, next_token, true);
     }
 
     /// Ends a [`Driver::sleep`]: the soft state has another deadline.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.activity.raise(self.activity.value() + 1);
     }
 
-    pub fn is_beginning(&self) -> bool {
+    pub(crate) fn is_beginning(&self) -> bool {
         M::is_beginning(&self.state.borrow().soft)
     }
 
-    pub fn has_begun(&self) -> bool {
+    pub(crate) fn has_begun(&self) -> bool {
         self.state.borrow().begun
     }
 
     /// When the machine's next timer is due.
-    pub fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         M::deadline(&self.state.borrow().soft)
     }
 
     /// Runs the timers that are due. After an error the soft state may refer to refused records.
-    pub fn expire(&self, log: &mut impl Log<M, C>) -> Result<(), ProposeError> {
+    pub(crate) fn expire(&self, log: &mut impl Log<M, C>) -> Result<(), ProposeError> {
         self.begin(log)?;
         if self.is_beginning() { Ok(()) } else { self.act(log, M::expire) }
     }
 
     /// Sleeps until `deadline` and returns true. Returns false earlier if a request is queued, the
     /// machine decides, or the driver ends.
-    pub async fn sleep(&self, deadline: Option<Instant>) -> bool {
+    pub(crate) async fn sleep(&self, deadline: Option<Instant>) -> bool {
         let disturbed = async {
             let _ = self.activity.reach(self.activity.value() + 1).await;
             false
@@ -296,7 +296,7 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     }
 
     /// Drops the soft state and fails the requests that were parked in it. Queued requests stay.
-    pub fn reset(&self) {
+    pub(crate) fn reset(&self) {
         let state = &mut *self.state.borrow_mut();
         (state.soft, state.begun) = Default::default();
         for (token, waiter) in &mut state.waiting {
@@ -308,43 +308,43 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
 
     /// Drops the soft state and fails all parked and queued requests. A held reply still depends
     /// on its commit alone.
-    pub fn fail_all(&self, error: &RequestError) {
+    pub(crate) fn fail_all(&self, error: &RequestError) {
         let state = &mut *self.state.borrow_mut();
         (state.soft, state.begun, state.queued) = Default::default();
         state.waiting.values_mut().for_each(|waiter| waiter.fail(error));
     }
 
     /// Ends the driver. The first reason counts.
-    pub fn end(&self, reason: RequestError) {
+    pub(crate) fn end(&self, reason: RequestError) {
         let reason = self.state.borrow_mut().ended.get_or_insert(reason).clone();
         self.activity.close();
         self.fail_all(&reason);
     }
 
     /// Fails with the reason if the driver has ended.
-    pub fn check_running(&self) -> Result<(), RequestError> {
+    pub(crate) fn check_running(&self) -> Result<(), RequestError> {
         self.state.borrow().ended.clone().map_or(Ok(()), Err)
     }
 
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.activity.is_closed()
     }
 
     /// Waits until the driver ends.
-    pub async fn ended(&self) {
+    pub(crate) async fn ended(&self) {
         let _ = self.activity.reach(u64::MAX).await;
     }
 }
 
 /// An admitted request. It counts against [`REQUESTS_WAITING_MAX`] until it is dropped.
-pub struct Waiting<'a, M: Machine, C> {
+pub(crate) struct Waiting<'a, M: Machine, C> {
     state: &'a RefCell<State<M, C>>,
     token: Token,
 }
 
 impl<M: Machine, C: PendingCommit> Waiting<'_, M, C> {
     /// Waits until the machine has replied and the reply may be sent.
-    pub async fn reply(self) -> Result<Answer<M::Reply>, RequestError> {
+    pub(crate) async fn reply(self) -> Result<Answer<M::Reply>, RequestError> {
         let completed = poll_fn(|context| {
             let state = &mut *self.state.borrow_mut();
             let waiter = state.waiting.get_mut(&self.token).expect("only drop removes it");

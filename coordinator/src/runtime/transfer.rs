@@ -8,7 +8,6 @@ use super::{RequestError, Runtime, load};
 use crate::machine::Machine;
 
 /// The state of a machine between two runtimes.
-#[doc(hidden)]
 pub struct Suspended<M: Machine> {
     epoch: LeaderEpoch,
     applied: Offset,
@@ -17,7 +16,6 @@ pub struct Suspended<M: Machine> {
     next_token: u64,
 }
 
-#[doc(hidden)]
 impl<E: Env, M: Machine> Runtime<E, M> {
     /// Whether it serves, and no request waits for other clients.
     pub fn may_suspend(&self) -> bool {

@@ -29,10 +29,10 @@ impl Default for TransactionConfig {
 }
 
 /// Most tombstones that one step of expiry writes.
-pub const TOMBSTONES_MAX: usize = 1_000;
+pub(crate) const TOMBSTONES_MAX: usize = 1_000;
 
 /// Most ids that one step of expiry looks at: a millisecond or two.
-pub const LOOKS_MAX: usize = 10_000;
+pub(crate) const LOOKS_MAX: usize = 10_000;
 
 /// Pause between two steps of expiry, so that requests get their turn.
-pub const STEP_PAUSE: Duration = Duration::from_millis(10);
+pub(crate) const STEP_PAUSE: Duration = Duration::from_millis(10);

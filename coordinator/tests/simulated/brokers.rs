@@ -28,7 +28,7 @@ fn run(seed: u64) {
 
 #[test]
 fn whatever_brokers_do_the_invariants_hold() {
-    kit::each_seed(300, |seed| run(seed));
+    kit::each_seed(300, run);
 }
 
 #[test]

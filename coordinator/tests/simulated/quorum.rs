@@ -133,7 +133,7 @@ fn just_elected(seed: u64) {
 
 #[test]
 fn a_leader_remembers_its_election() {
-    kit::each_seed(10, |seed| just_elected(seed));
+    kit::each_seed(10, just_elected);
 }
 
 fn runs(count: u64, voters: usize) {

@@ -15,7 +15,7 @@ const SEEDS: u64 = 2_000;
 
 #[test]
 fn invariants_hold() {
-    let runs = kit::each_seed(SEEDS, |seed| World::run(seed));
+    let runs = kit::each_seed(SEEDS, World::run);
     let floors = [
         ("confirmed", 3.0),
         ("refused", 0.3),

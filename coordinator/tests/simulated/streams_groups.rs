@@ -174,7 +174,7 @@ impl World {
 
 #[test]
 fn invariants_hold() {
-    let runs = kit::each_seed(500, |seed| World::run(seed));
+    let runs = kit::each_seed(500, World::run);
     assert!(runs.iter().sum::<usize>() > 5 * runs.len(), "tasks move");
 }
 

@@ -12,7 +12,7 @@ use crate::group::timers::{Alarm, Timers};
 use crate::machine::{Moment, Outcome, Token};
 
 /// The moment, the limits, and where decisions go.
-pub struct ClassicContext<'a> {
+pub(crate) struct ClassicContext<'a> {
     /// Limits and defaults.
     pub config: &'a GroupConfig,
     /// The moment.
@@ -29,32 +29,37 @@ pub struct ClassicContext<'a> {
 
 impl ClassicContext<'_> {
     /// Sets an alarm, some time from now.
-    pub fn set(&mut self, alarm: Alarm, after: Duration) {
+    pub(crate) fn set(&mut self, alarm: Alarm, after: Duration) {
         self.timers.set(alarm, self.at.now.after(after));
     }
 
     /// A member's session begins anew.
-    pub fn session(&mut self, id: &Arc<str>, lasts: Duration) {
+    pub(crate) fn session(&mut self, id: &Arc<str>, lasts: Duration) {
         self.set(Alarm::Session(self.group.clone(), id.clone()), lasts);
     }
 
     /// A session is not watched any more.
-    pub fn end_session(&mut self, id: &str) {
+    pub(crate) fn end_session(&mut self, id: &str) {
         self.timers.unset(&Alarm::Session(self.group.clone(), id.into()));
     }
 
     /// Writes the group's record.
-    pub fn remember(&mut self, value: ClassicValue) {
+    pub(crate) fn remember(&mut self, value: ClassicValue) {
         self.out.record(Record::Classic(self.group.to_string(), Some(Arc::new(value))));
     }
 
     /// Answers a JoinGroup request.
-    pub fn joined(&mut self, to: Token, member: &str, generation: Result<Generation, GroupFault>) {
+    pub(crate) fn joined(
+        &mut self,
+        to: Token,
+        member: &str,
+        generation: Result<Generation, GroupFault>,
+    ) {
         self.out.reply(to, Reply::Joined(Joined { member: member.into(), generation }));
     }
 
     /// Answers the member's waiting JoinGroup request, if any.
-    pub fn answer_join(
+    pub(crate) fn answer_join(
         &mut self,
         member: &mut Member,
         id: &str,
@@ -66,7 +71,7 @@ impl ClassicContext<'_> {
     }
 
     /// Refuses the member's waiting SyncGroup request, if any.
-    pub fn refuse_sync(&mut self, member: &mut Member, why: GroupFault) {
+    pub(crate) fn refuse_sync(&mut self, member: &mut Member, why: GroupFault) {
         if let Some(to) = member.sync.take() {
             self.out.reply(to, Reply::Synced(Err(why)));
         }

@@ -11,7 +11,7 @@ use crate::group::request::{Join, Protocol};
 use crate::machine::Token;
 
 /// A member.
-pub struct Member {
+pub(crate) struct Member {
     /// Its `group.instance.id`: it is static.
     pub instance: Option<String>,
     /// The client's id.
@@ -52,18 +52,18 @@ impl Offer {
 }
 
 /// Bytes of the protocols that a member offers: their names and metadata.
-pub fn bytes(protocols: &[Protocol]) -> usize {
+pub(crate) fn bytes(protocols: &[Protocol]) -> usize {
     protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum()
 }
 
 /// The session timeout of a member that asks for `millis`.
-pub fn session(millis: i32) -> Duration {
+pub(crate) fn session(millis: i32) -> Duration {
     Duration::from_millis(millis.max(0).unsigned_abs().into())
 }
 
 impl Member {
     /// The member that joins.
-    pub fn new(join: Join, from: Token) -> Member {
+    pub(crate) fn new(join: Join, from: Token) -> Member {
         Member {
             instance: join.instance,
             client_id: join.client_id,
@@ -79,7 +79,7 @@ impl Member {
     }
 
     /// A member loaded from its record, in a group that agreed on `protocol`.
-    pub fn from_value(value: &MemberValue, protocol: String) -> Member {
+    pub(crate) fn from_value(value: &MemberValue, protocol: String) -> Member {
         let protocol = Protocol { name: protocol, metadata: value.subscription.to_vec() };
         Member {
             instance: value.instance.clone(),
@@ -96,7 +96,7 @@ impl Member {
     }
 
     /// A member as it was in a consumer group: it waits for nothing.
-    pub fn from_consumer(one: ClassicConsumer) -> Member {
+    pub(crate) fn from_consumer(one: ClassicConsumer) -> Member {
         let protocol =
             |(name, metadata): (String, Arc<[u8]>)| Protocol { name, metadata: metadata.to_vec() };
         Member {
@@ -123,39 +123,39 @@ impl Member {
     }
 
     /// The protocols that it supports, best first, with its metadata for each.
-    pub fn protocols(&self) -> &[Protocol] {
+    pub(crate) fn protocols(&self) -> &[Protocol] {
         &self.offer.protocols
     }
 
     /// The names of its protocols, each once.
-    pub fn can_do(&self) -> BTreeSet<&str> {
+    pub(crate) fn can_do(&self) -> BTreeSet<&str> {
         self.protocols().iter().map(|own| own.name.as_str()).collect()
     }
 
     /// The topics that it names in `protocol`; `None` if these cannot be read.
-    pub fn topics(&self, protocol: &str) -> Option<Topics> {
+    pub(crate) fn topics(&self, protocol: &str) -> Option<Topics> {
         self.offer.topics[self.protocols().iter().position(|own| own.name == protocol)?]
     }
 
     /// Bytes of the protocols that it offers.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.offer.bytes
     }
 
     /// Its metadata for `protocol`; empty if it does not support that protocol.
-    pub fn metadata(&self, protocol: Option<&str>) -> &[u8] {
+    pub(crate) fn metadata(&self, protocol: Option<&str>) -> &[u8] {
         let own = self.protocols().iter().find(|own| Some(own.name.as_str()) == protocol);
         own.map_or(&[], |own| &own.metadata)
     }
 
     /// How long it may be silent.
-    pub fn session(&self) -> Duration {
+    pub(crate) fn session(&self) -> Duration {
         session(self.session_ms)
     }
 
     /// Whether it needs no heartbeats because it waits for a response. A new member, which could
     /// never send any, is not excused.
-    pub fn is_excused(&self) -> bool {
+    pub(crate) fn is_excused(&self) -> bool {
         !self.is_new && (self.join.is_some() || self.sync.is_some())
     }
 }

@@ -11,7 +11,7 @@ use crate::machine::Token;
 
 /// The members by id. Only this type adds and removes members and changes their protocols.
 #[derive(Default)]
-pub struct Members {
+pub(crate) struct Members {
     /// The bytes of their metadata.
     pub(super) bytes: usize,
     /// The lengths of their lists of protocols.
@@ -31,21 +31,21 @@ impl Deref for Members {
 
 impl Members {
     /// Adds a member. Its id must be unused.
-    pub fn insert(&mut self, id: Arc<str>, member: Member) {
+    pub(crate) fn insert(&mut self, id: Arc<str>, member: Member) {
         self.count(&member);
         let before = self.by_id.insert(id, member);
         assert!(before.is_none(), "a member is replaced by taking it out first");
     }
 
     /// Takes a member out.
-    pub fn remove(&mut self, id: &str) -> Option<Member> {
+    pub(crate) fn remove(&mut self, id: &str) -> Option<Member> {
         let member = self.by_id.remove(id)?;
         self.discount(&member);
         Some(member)
     }
 
     /// A member rejoins, possibly with new metadata.
-    pub fn renew(&mut self, id: &str, join: Join, from: Token) {
+    pub(crate) fn renew(&mut self, id: &str, join: Join, from: Token) {
         let (id, mut member) = self.by_id.remove_entry(id).expect("it is a member");
         self.discount(&member);
         member.renew(join, from);
@@ -53,17 +53,17 @@ impl Members {
     }
 
     /// A member, for changing anything except its protocols.
-    pub fn member_mut(&mut self, id: &str) -> Option<&mut Member> {
+    pub(crate) fn member_mut(&mut self, id: &str) -> Option<&mut Member> {
         self.by_id.get_mut(id)
     }
 
     /// All members, for changing anything except their protocols.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = (&Arc<str>, &mut Member)> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&Arc<str>, &mut Member)> {
         self.by_id.iter_mut()
     }
 
     /// Whether all members support `protocol`.
-    pub fn all_can(&self, protocol: &str) -> bool {
+    pub(crate) fn all_can(&self, protocol: &str) -> bool {
         self.able.get(protocol).copied().unwrap_or_default() == self.by_id.len()
     }
 

@@ -3,7 +3,7 @@
 //! length is trusted: each is compared with the bytes that are there before anything is allocated.
 
 /// Longest string that plain types can hold, in bytes.
-pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
+pub(crate) const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Why bytes cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,7 +26,7 @@ pub enum BytesError {
 }
 
 /// An encoder.
-pub struct Writer {
+pub(crate) struct Writer {
     /// The bytes written so far.
     pub bytes: Vec<u8>,
     flexible: bool,
@@ -34,42 +34,42 @@ pub struct Writer {
 
 impl Writer {
     /// Begins with a version; plain types follow.
-    pub fn plain(version: i16) -> Writer {
+    pub(crate) fn plain(version: i16) -> Writer {
         Writer { bytes: version.to_be_bytes().to_vec(), flexible: false }
     }
 
     /// Begins with a version; compact types follow.
-    pub fn flexible(version: i16) -> Writer {
+    pub(crate) fn flexible(version: i16) -> Writer {
         Writer { bytes: version.to_be_bytes().to_vec(), flexible: true }
     }
 
     /// A signed 8-bit number.
-    pub fn i8(&mut self, n: i8) {
+    pub(crate) fn i8(&mut self, n: i8) {
         self.bytes.extend_from_slice(&n.to_be_bytes());
     }
 
     /// A signed 16-bit number.
-    pub fn i16(&mut self, n: i16) {
+    pub(crate) fn i16(&mut self, n: i16) {
         self.bytes.extend_from_slice(&n.to_be_bytes());
     }
 
     /// A signed 32-bit number.
-    pub fn i32(&mut self, n: i32) {
+    pub(crate) fn i32(&mut self, n: i32) {
         self.bytes.extend_from_slice(&n.to_be_bytes());
     }
 
     /// A signed 64-bit number.
-    pub fn i64(&mut self, n: i64) {
+    pub(crate) fn i64(&mut self, n: i64) {
         self.bytes.extend_from_slice(&n.to_be_bytes());
     }
 
     /// 16 bytes.
-    pub fn uuid(&mut self, id: &[u8; 16]) {
+    pub(crate) fn uuid(&mut self, id: &[u8; 16]) {
         self.bytes.extend_from_slice(id);
     }
 
     /// An unsigned number of variable length.
-    pub fn unsigned(&mut self, mut n: u32) {
+    pub(crate) fn unsigned(&mut self, mut n: u32) {
         while n >= 0x80 {
             self.bytes.push(n as u8 | 0x80);
             n >>= 7;
@@ -90,34 +90,34 @@ impl Writer {
     }
 
     /// A string, of at most [`STRING_BYTES_MAX`] where types are plain.
-    pub fn string(&mut self, text: &str) {
+    pub(crate) fn string(&mut self, text: &str) {
         self.nullable_string(Some(text));
     }
 
     /// A string, or nothing.
-    pub fn nullable_string(&mut self, text: Option<&str>) {
+    pub(crate) fn nullable_string(&mut self, text: Option<&str>) {
         self.length(text.map(str::len), false);
         self.bytes.extend_from_slice(text.unwrap_or_default().as_bytes());
     }
 
     /// Bytes, or nothing.
-    pub fn nullable_bytes(&mut self, bytes: Option<&[u8]>) {
+    pub(crate) fn nullable_bytes(&mut self, bytes: Option<&[u8]>) {
         self.length(bytes.map(<[u8]>::len), true);
         self.bytes.extend_from_slice(bytes.unwrap_or_default());
     }
 
     /// How many elements follow.
-    pub fn count(&mut self, count: usize) {
+    pub(crate) fn count(&mut self, count: usize) {
         self.length(Some(count), true);
     }
 
     /// Null in place of a list.
-    pub fn no_list(&mut self) {
+    pub(crate) fn no_list(&mut self) {
         self.length(None, true);
     }
 
     /// The tagged fields that end a structure: tag and content, by tag.
-    pub fn tagged(&mut self, fields: &[(u32, Vec<u8>)]) {
+    pub(crate) fn tagged(&mut self, fields: &[(u32, Vec<u8>)]) {
         self.unsigned(u32::try_from(fields.len()).expect("a handful"));
         for (tag, content) in fields {
             self.unsigned(*tag);
@@ -127,7 +127,7 @@ impl Writer {
     }
 
     /// The output of `write`, in compact types, without a version.
-    pub fn content(write: impl FnOnce(&mut Writer)) -> Vec<u8> {
+    pub(crate) fn content(write: impl FnOnce(&mut Writer)) -> Vec<u8> {
         let mut writer = Writer { bytes: Vec::new(), flexible: true };
         write(&mut writer);
         writer.bytes
@@ -135,28 +135,28 @@ impl Writer {
 }
 
 /// A decoder.
-pub struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     flexible: bool,
 }
 
 impl<'a> Reader<'a> {
     /// The version that bytes begin with, and the rest in plain types.
-    pub fn plain(bytes: &'a [u8]) -> Result<(i16, Reader<'a>), BytesError> {
+    pub(crate) fn plain(bytes: &'a [u8]) -> Result<(i16, Reader<'a>), BytesError> {
         let mut reader = Reader { rest: bytes, flexible: false };
         let version = i16::from_be_bytes(reader.array()?);
         Ok((version, reader))
     }
 
     /// The same in compact types; any other version than `known` is an error.
-    pub fn flexible(bytes: &'a [u8], known: i16) -> Result<Reader<'a>, BytesError> {
+    pub(crate) fn flexible(bytes: &'a [u8], known: i16) -> Result<Reader<'a>, BytesError> {
         let (version, mut reader) = Reader::plain(bytes)?;
         reader.flexible = true;
         if version == known { Ok(reader) } else { Err(BytesError::Version(version)) }
     }
 
     /// Reads the rest as compact types.
-    pub fn compact(self) -> Reader<'a> {
+    pub(crate) fn compact(self) -> Reader<'a> {
         Reader { flexible: true, ..self }
     }
 
@@ -171,27 +171,27 @@ impl<'a> Reader<'a> {
     }
 
     /// A signed 8-bit number.
-    pub fn i8(&mut self) -> Result<i8, BytesError> {
+    pub(crate) fn i8(&mut self) -> Result<i8, BytesError> {
         self.array().map(i8::from_be_bytes)
     }
 
     /// A signed 16-bit number.
-    pub fn i16(&mut self) -> Result<i16, BytesError> {
+    pub(crate) fn i16(&mut self) -> Result<i16, BytesError> {
         self.array().map(i16::from_be_bytes)
     }
 
     /// A signed 32-bit number.
-    pub fn i32(&mut self) -> Result<i32, BytesError> {
+    pub(crate) fn i32(&mut self) -> Result<i32, BytesError> {
         self.array().map(i32::from_be_bytes)
     }
 
     /// A signed 64-bit number.
-    pub fn i64(&mut self) -> Result<i64, BytesError> {
+    pub(crate) fn i64(&mut self) -> Result<i64, BytesError> {
         self.array().map(i64::from_be_bytes)
     }
 
     /// 16 bytes.
-    pub fn uuid(&mut self) -> Result<[u8; 16], BytesError> {
+    pub(crate) fn uuid(&mut self) -> Result<[u8; 16], BytesError> {
         self.array()
     }
 
@@ -220,30 +220,30 @@ impl<'a> Reader<'a> {
     }
 
     /// A string, or nothing.
-    pub fn nullable_string(&mut self) -> Result<Option<&'a str>, BytesError> {
+    pub(crate) fn nullable_string(&mut self) -> Result<Option<&'a str>, BytesError> {
         let Some(length) = self.length(false)? else { return Ok(None) };
         let bytes = self.take(length)?;
         std::str::from_utf8(bytes).map(Some).map_err(|_| BytesError::Text)
     }
 
     /// A string.
-    pub fn string(&mut self) -> Result<&'a str, BytesError> {
+    pub(crate) fn string(&mut self) -> Result<&'a str, BytesError> {
         self.nullable_string()?.ok_or(BytesError::Null)
     }
 
     /// Bytes, or nothing.
-    pub fn nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, BytesError> {
+    pub(crate) fn nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, BytesError> {
         let Some(length) = self.length(true)? else { return Ok(None) };
         self.take(length).map(Some)
     }
 
     /// Bytes.
-    pub fn bytes(&mut self) -> Result<&'a [u8], BytesError> {
+    pub(crate) fn bytes(&mut self) -> Result<&'a [u8], BytesError> {
         self.nullable_bytes()?.ok_or(BytesError::Null)
     }
 
     /// Reads a count, then that many elements with `read`. Each takes at least `bytes_min`.
-    pub fn list<T, C: FromIterator<T>>(
+    pub(crate) fn list<T, C: FromIterator<T>>(
         &mut self,
         bytes_min: usize,
         read: impl FnMut(&mut Self) -> Result<T, BytesError>,
@@ -252,7 +252,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The same, or nothing.
-    pub fn nullable_list<T, C: FromIterator<T>>(
+    pub(crate) fn nullable_list<T, C: FromIterator<T>>(
         &mut self,
         bytes_min: usize,
         mut read: impl FnMut(&mut Self) -> Result<T, BytesError>,
@@ -268,7 +268,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the tagged fields that end a structure and passes each to `field`, with its tag.
     /// Unknown tags are skipped (KIP-915). Structures of plain types have none.
-    pub fn tagged(
+    pub(crate) fn tagged(
         &mut self,
         mut field: impl FnMut(u32, &mut Reader<'a>) -> Result<(), BytesError>,
     ) -> Result<(), BytesError> {

@@ -74,12 +74,12 @@ impl Compared {
         BuildHasherDefault::<DefaultHasher>::new().hash_one(text)
     }
 
-    pub fn at(&self, text: &str) -> Option<Seen> {
+    pub(super) fn at(&self, text: &str) -> Option<Seen> {
         let hash = Compared::hash(text);
         self.0.iter().find(|it| it.0 == hash).map(|it| it.1)
     }
 
-    pub fn note(&mut self, text: &str, seen: Seen) {
+    pub(super) fn note(&mut self, text: &str, seen: Seen) {
         let hash = Compared::hash(text);
         self.0.retain(|it| it.0 != hash);
         self.0.insert(0, (hash, seen));

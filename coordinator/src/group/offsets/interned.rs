@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub(super) struct Numbers(u32);
 
 impl Numbers {
-    pub fn take(&mut self, is_used: impl Fn(u32) -> bool) -> u32 {
+    pub(super) fn take(&mut self, is_used: impl Fn(u32) -> bool) -> u32 {
         let free = (self.0..=u32::MAX).chain(0..self.0).find(|it| !is_used(*it));
         let number = free.expect("memory ends before the numbers");
         self.0 = number.wrapping_add(1);
@@ -20,7 +20,7 @@ impl Numbers {
 
 /// Names and their numbers, which depend on nothing but the calls.
 #[derive(Clone, Default)]
-pub struct Names {
+pub(crate) struct Names {
     by_name: BTreeMap<Arc<str>, u32>,
     by_number: BTreeMap<u32, Slot>,
     numbers: Numbers,
@@ -35,12 +35,12 @@ struct Slot {
 
 impl Names {
     /// A name's number, if it has one.
-    pub fn number(&self, name: &str) -> Option<u32> {
+    pub(crate) fn number(&self, name: &str) -> Option<u32> {
         self.by_name.get(name).copied()
     }
 
     /// Gives a number to a name that has none. Its reference count starts at zero.
-    pub fn add(&mut self, name: Arc<str>) -> u32 {
+    pub(crate) fn add(&mut self, name: Arc<str>) -> u32 {
         let number = self.numbers.take(|it| self.by_number.contains_key(&it));
         self.by_number.insert(number, Slot { name: name.clone(), holders: 0 });
         let before = self.by_name.insert(name, number);
@@ -53,12 +53,12 @@ impl Names {
     }
 
     /// Adds a reference.
-    pub fn hold(&mut self, number: u32) {
+    pub(crate) fn hold(&mut self, number: u32) {
         self.slot(number).holders += 1;
     }
 
     /// Drops a reference. The last one removes the name.
-    pub fn let_go(&mut self, number: u32) {
+    pub(crate) fn let_go(&mut self, number: u32) {
         let slot = self.slot(number);
         slot.holders -= 1;
         if slot.holders == 0 {
@@ -68,7 +68,7 @@ impl Names {
     }
 
     /// The name of a number that is in use.
-    pub fn name(&self, number: u32) -> &Arc<str> {
+    pub(crate) fn name(&self, number: u32) -> &Arc<str> {
         &self.by_number[&number].name
     }
 }

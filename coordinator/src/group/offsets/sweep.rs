@@ -32,7 +32,7 @@ pub(in crate::group) const TOMBSTONE_BYTES: usize = 64;
 
 /// The pending work of the sweep.
 #[derive(Default)]
-pub struct Sweep {
+pub(crate) struct Sweep {
     walk: Option<Walk>,
     /// Topics that are gone, for the next walk, and since when.
     gone: BTreeMap<Arc<str>, Timestamp>,

@@ -5,42 +5,42 @@
 use super::RecordError;
 
 /// Longest string that a record of a version that is not flexible can hold, in bytes.
-pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
+pub(crate) const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Writes plain types. Lengths that do not fit are the caller's error.
 #[derive(Default)]
-pub struct Writer(pub Vec<u8>);
+pub(crate) struct Writer(pub Vec<u8>);
 
 impl Writer {
     /// A key or value that begins with its version.
-    pub fn new(version: i16) -> Writer {
+    pub(crate) fn new(version: i16) -> Writer {
         Writer(version.to_be_bytes().to_vec())
     }
 
     /// A signed 16-bit number.
-    pub fn i16(&mut self, n: i16) {
+    pub(crate) fn i16(&mut self, n: i16) {
         self.0.extend_from_slice(&n.to_be_bytes());
     }
 
     /// A signed 32-bit number.
-    pub fn i32(&mut self, n: i32) {
+    pub(crate) fn i32(&mut self, n: i32) {
         self.0.extend_from_slice(&n.to_be_bytes());
     }
 
     /// A signed 64-bit number.
-    pub fn i64(&mut self, n: i64) {
+    pub(crate) fn i64(&mut self, n: i64) {
         self.0.extend_from_slice(&n.to_be_bytes());
     }
 
     /// A string of at most [`STRING_BYTES_MAX`].
-    pub fn string(&mut self, s: &str) {
+    pub(crate) fn string(&mut self, s: &str) {
         let length = i16::try_from(s.len()).expect("longer strings are refused when they arrive");
         self.i16(length);
         self.0.extend_from_slice(s.as_bytes());
     }
 
     /// A string, or nothing.
-    pub fn nullable_string(&mut self, s: Option<&str>) {
+    pub(crate) fn nullable_string(&mut self, s: Option<&str>) {
         match s {
             Some(s) => self.string(s),
             None => self.i16(-1),
@@ -48,7 +48,7 @@ impl Writer {
     }
 
     /// Bytes.
-    pub fn bytes(&mut self, bytes: &[u8]) {
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         let length = i32::try_from(bytes.len()).expect("a frame is smaller");
         self.i32(length);
         self.0.extend_from_slice(bytes);
@@ -56,7 +56,7 @@ impl Writer {
 }
 
 /// Reads what is left of a key or value.
-pub struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     /// Lengths are compact, and structures end with tagged fields.
     flexible: bool,
@@ -64,14 +64,14 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// The version, and what follows it.
-    pub fn new(bytes: &'a [u8]) -> Result<(i16, Reader<'a>), RecordError> {
+    pub(crate) fn new(bytes: &'a [u8]) -> Result<(i16, Reader<'a>), RecordError> {
         let mut reader = Reader { rest: bytes, flexible: false };
         let version = i16::from_be_bytes(reader.array()?);
         Ok((version, reader))
     }
 
     /// Reads the rest as a flexible version.
-    pub fn flexible(mut self) -> Self {
+    pub(crate) fn flexible(mut self) -> Self {
         self.flexible = true;
         self
     }
@@ -87,12 +87,12 @@ impl<'a> Reader<'a> {
     }
 
     /// A signed 32-bit number.
-    pub fn i32(&mut self) -> Result<i32, RecordError> {
+    pub(crate) fn i32(&mut self) -> Result<i32, RecordError> {
         self.array().map(i32::from_be_bytes)
     }
 
     /// A signed 64-bit number.
-    pub fn i64(&mut self) -> Result<i64, RecordError> {
+    pub(crate) fn i64(&mut self) -> Result<i64, RecordError> {
         self.array().map(i64::from_be_bytes)
     }
 
@@ -122,25 +122,25 @@ impl<'a> Reader<'a> {
     }
 
     /// A string, or nothing.
-    pub fn nullable_string(&mut self) -> Result<Option<&'a str>, RecordError> {
+    pub(crate) fn nullable_string(&mut self) -> Result<Option<&'a str>, RecordError> {
         let Some(length) = self.length(false)? else { return Ok(None) };
         let bytes = self.take(length)?;
         std::str::from_utf8(bytes).map(Some).map_err(|_| RecordError::Text)
     }
 
     /// A string.
-    pub fn string(&mut self) -> Result<&'a str, RecordError> {
+    pub(crate) fn string(&mut self) -> Result<&'a str, RecordError> {
         self.nullable_string()?.ok_or(RecordError::Null)
     }
 
     /// Bytes.
-    pub fn bytes(&mut self) -> Result<&'a [u8], RecordError> {
+    pub(crate) fn bytes(&mut self) -> Result<&'a [u8], RecordError> {
         let length = self.length(true)?.ok_or(RecordError::Null)?;
         self.take(length)
     }
 
     /// How many elements follow, of at least `bytes_min` each.
-    pub fn count(&mut self, bytes_min: usize) -> Result<usize, RecordError> {
+    pub(crate) fn count(&mut self, bytes_min: usize) -> Result<usize, RecordError> {
         let count = self.length(true)?.ok_or(RecordError::Null)?;
         match count.checked_mul(bytes_min) {
             Some(bytes) if bytes <= self.rest.len() => Ok(count),
@@ -150,12 +150,12 @@ impl<'a> Reader<'a> {
 
     /// Skips the tagged fields that end a structure of a flexible version. Readers need not
     /// understand them (KIP-915).
-    pub fn tagged(&mut self) -> Result<(), RecordError> {
+    pub(crate) fn tagged(&mut self) -> Result<(), RecordError> {
         self.tagged_field(0).map(drop)
     }
 
     /// The same, and returns the content of the field with this tag.
-    pub fn tagged_field(&mut self, wanted: u32) -> Result<Option<&'a [u8]>, RecordError> {
+    pub(crate) fn tagged_field(&mut self, wanted: u32) -> Result<Option<&'a [u8]>, RecordError> {
         let mut found = None;
         if self.flexible {
             for _ in 0..self.unsigned()? {
@@ -167,7 +167,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The unread bytes.
-    pub fn rest(&self) -> &'a [u8] {
+    pub(crate) fn rest(&self) -> &'a [u8] {
         self.rest
     }
 }

@@ -29,7 +29,6 @@ mod snapshot;
 
 pub use acknowledge::{Acknowledgements, Answer, Refusal};
 pub use acquire::{Acquired, Acquisition, Batch, BatchKind, Demand};
-#[doc(hidden)]
 pub use snapshot::{Save, Snapshot, StoredRun, StoredState};
 
 /// A group's settings for its windows.

@@ -53,7 +53,7 @@ pub enum LogError {
 
 impl<E: Env> Writer<E> {
     /// Reads a directory, creating it if it is missing.
-    pub async fn open(
+    pub(super) async fn open(
         env: &E,
         dir: &Path,
         facts: &HardState<E>,

@@ -65,7 +65,7 @@ pub(super) struct Writer<E: Env> {
 
 impl<E: Env> Writer<E> {
     /// A writer without segments, whose first entry will be `start`.
-    pub fn empty(env: &E, dir: &Path, facts: &HardState<E>, start: u64) -> Writer<E> {
+    pub(super) fn empty(env: &E, dir: &Path, facts: &HardState<E>, start: u64) -> Writer<E> {
         Writer {
             env: env.clone(),
             dir: dir.to_owned(),
@@ -78,23 +78,23 @@ impl<E: Env> Writer<E> {
     }
 
     /// Takes in the next segment that was found.
-    pub fn push(&mut self, segment: Segment<E>) {
+    pub(super) fn push(&mut self, segment: Segment<E>) {
         self.synced = self.start.max(segment.end());
         self.segments.push_back(segment);
     }
 
     /// Index of the first entry that counts.
-    pub fn first(&self) -> u64 {
+    pub(super) fn first(&self) -> u64 {
         self.start
     }
 
     /// Index of the next entry.
-    pub fn end(&self) -> u64 {
+    pub(super) fn end(&self) -> u64 {
         self.segments.back().map_or(self.start, Segment::end)
     }
 
     /// Appends entries; they are durable when this returns.
-    pub async fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
+    pub(super) async fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
         self.alive()?;
         let result = self.write(entries).await;
         self.note(result)
@@ -123,7 +123,7 @@ impl<E: Env> Writer<E> {
     }
 
     /// Room for so many more bytes; an error leaves everything as it was.
-    pub async fn reserve(&mut self, bytes: u64) -> io::Result<()> {
+    pub(super) async fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         self.alive()?;
         match self.make_room(bytes).await {
             // The only error that allows a retry.
@@ -133,7 +133,7 @@ impl<E: Env> Writer<E> {
     }
 
     /// How full the volume is.
-    pub fn room(&self) -> Room {
+    pub(super) fn room(&self) -> Room {
         let space = self.segments.back().and_then(|last| last.file.space().ok());
         match space {
             Some(it) if it.usable_bytes < it.reserved_bytes() / 4 => Room::Short,
@@ -185,7 +185,7 @@ impl<E: Env> Writer<E> {
     }
 
     /// Removes all entries from index `end` on.
-    pub async fn truncate(&mut self, end: u64) -> io::Result<()> {
+    pub(super) async fn truncate(&mut self, end: u64) -> io::Result<()> {
         self.alive()?;
         let result = self.cut(end).await;
         self.note(result)
@@ -215,7 +215,7 @@ impl<E: Env> Writer<E> {
     }
 
     /// Purges all entries up to and including `upto`.
-    pub async fn purge(&mut self, upto: &LogId) -> io::Result<()> {
+    pub(super) async fn purge(&mut self, upto: &LogId) -> io::Result<()> {
         self.alive()?;
         let result = self.let_go(upto).await;
         self.note(result)
@@ -245,7 +245,7 @@ impl<E: Env> Writer<E> {
     }
 
     /// Whether nothing has failed so far.
-    pub fn alive(&self) -> io::Result<()> {
+    pub(super) fn alive(&self) -> io::Result<()> {
         match &self.failed {
             Some((kind, why)) => Err(io::Error::new(*kind, why.clone())),
             None => Ok(()),

@@ -31,7 +31,7 @@ pub struct Sender<T>(Rc<RefCell<Shared<T>>>);
 pub struct Receiver<T>(Rc<RefCell<Shared<T>>>);
 
 /// Both ends.
-pub fn channel<T>() -> (Sender<T>, Receiver<T>) {
+pub(crate) fn channel<T>() -> (Sender<T>, Receiver<T>) {
     let slot = Shared { value: None, sender: true, receiver: true, waker: None };
     let slot = Rc::new(RefCell::new(slot));
     (Sender(slot.clone()), Receiver(slot))

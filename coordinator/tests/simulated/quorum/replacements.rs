@@ -171,12 +171,12 @@ fn any_voter_is_replaced_again_and_again() {
 
 #[test]
 fn a_voter_that_missed_a_replacement_follows_the_new_node() {
-    kit::each_seed(4, |seed| missed(seed));
+    kit::each_seed(4, missed);
 }
 
 #[test]
 fn a_new_node_does_not_take_the_vote_of_its_predecessor() {
-    kit::each_seed(2, |seed| founder(seed));
+    kit::each_seed(2, founder);
 }
 
 #[test]

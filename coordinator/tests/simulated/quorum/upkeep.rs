@@ -116,15 +116,15 @@ pub fn claimed(seed: u64) {
 
 #[test]
 fn empty_coordinators_found_nothing_beside_a_log() {
-    kit::each_seed(10, |seed| grown(seed));
+    kit::each_seed(10, grown);
 }
 
 #[test]
 fn a_coordinator_with_a_log_is_not_added_to_another_quorum() {
-    kit::each_seed(3, |seed| claimed(seed));
+    kit::each_seed(3, claimed);
 }
 
 #[test]
 fn a_copy_of_a_directory_is_not_believed() {
-    kit::each_seed(10, |seed| restored(seed));
+    kit::each_seed(10, restored);
 }
