@@ -5,12 +5,12 @@
 
 mod controller_admin;
 pub mod controller_client;
-pub mod controller_server;
+pub(crate) mod controller_server;
 mod deaths;
 mod isolation;
 mod isr_changes;
-pub mod lifecycle;
+pub(crate) mod lifecycle;
 pub(crate) mod lifelines;
-pub mod metadata;
+pub(crate) mod metadata;
 pub(crate) mod report;
-pub mod upgrade;
+pub(crate) mod upgrade;

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use engine::env::{Env, Region};
 
-pub mod lane;
+pub(crate) mod lane;
 mod names;
 pub mod port;
 pub mod real;
@@ -67,7 +67,6 @@ pub trait Stream: 'static {
     fn write_all(&self, parts: &[IoSlice<'_>]) -> impl Future<Output = io::Result<()>>;
     /// The same for bytes that the write owns, in any number of parts. A ring can take only those: a future
     /// that borrows its bytes may be leaked while the kernel reads them.
-    #[doc(hidden)]
     fn write_owned<G: Gathered>(&self, bytes: G) -> impl Future<Output = io::Result<()>> {
         async move { self.write_all(&slices_of(&bytes)).await }
     }
@@ -178,7 +177,6 @@ pub trait NetEnv: Env {
         async move { Ok(vec![self.resolve(address).await?]) }
     }
     /// Whether a later lookup has shown that `host:port` no longer leads to `peer`.
-    #[doc(hidden)]
     fn is_outdated(&self, _address: &str, _peer: SocketAddr) -> bool {
         false
     }

@@ -33,13 +33,13 @@ use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
 use crate::limits::Tenant;
 
-pub mod groups;
-pub mod markers;
+pub(crate) mod groups;
+pub(crate) mod markers;
 mod memory;
-pub mod patterns;
-pub mod transactions;
+pub(crate) mod patterns;
+pub(crate) mod transactions;
 pub(crate) mod transfer;
-pub mod verification;
+pub(crate) mod verification;
 
 /// How long a client that looks for a coordinator waits for the topic's creation, in milliseconds.
 const CREATION_WAIT_MS: i32 = 5_000;

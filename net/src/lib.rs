@@ -48,6 +48,8 @@
 //! checked in one turn of the shard. There are no JSON schemas and no generated code. Every API in
 //! [`wire::apis::APIS`] works, and ApiVersions answers from that table.
 
+#![deny(unreachable_pub)]
+
 pub mod api;
 pub mod broker;
 pub mod cluster;
@@ -59,7 +61,7 @@ pub mod mirror;
 pub mod process;
 pub mod replica;
 mod scaling;
-pub mod server;
+mod server;
 mod share;
 pub mod transport;
 

@@ -14,8 +14,8 @@
 //! the limit for tenants that hold little, so a full one does not lock those out. No limit weakens a guarantee:
 //! a full table refuses or delays the newcomer.
 
-pub mod hits;
-pub mod pool;
+pub(crate) mod hits;
+pub(crate) mod pool;
 pub mod sizing;
 pub mod table;
 mod tenant;

@@ -22,8 +22,7 @@ use crate::limits::hits::Hits;
 
 pub mod health;
 pub mod links;
-#[doc(hidden)]
-pub mod scaling;
+pub(crate) mod scaling;
 pub mod survey;
 
 /// The commit that the program was built from, once it has said so.
@@ -113,10 +112,8 @@ pub struct ShardMetrics {
     /// Bytes of Produce requests, in the order of [`ACKS`].
     pub produced_bytes: [AtomicU64; 3],
     /// Bytes of the batches sent to consumers.
-    #[doc(hidden)]
     pub fetched_bytes: AtomicU64,
     /// The work of quotas and of replication throttles.
-    #[doc(hidden)]
     pub throttles: Throttles,
     produced: [Histogram; 3],
     /// Responses by API and by their first error.
@@ -128,7 +125,6 @@ pub struct ShardMetrics {
 }
 
 /// How much one shard has slowed clients and replicas down.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Throttles {
     /// Responses that have asked a client to pause, in the order of [`Throttles::KINDS`].
@@ -268,7 +264,6 @@ pub struct Metrics {
     /// The troubles that it is healing.
     pub health: health::Health,
     /// The use of its shards.
-    #[doc(hidden)]
     pub scaling: scaling::Scaling,
     image: Mutex<Arc<Image>>,
 }
@@ -290,7 +285,6 @@ impl Metrics {
     }
 
     /// The bytes of all Produce requests, and of all batches sent to consumers.
-    #[doc(hidden)]
     pub fn client_bytes(&self) -> [u64; 2] {
         let produced = (0..ACKS.len()).map(|at| self.sum(|shard| &shard.produced_bytes[at])).sum();
         [produced, self.sum(|shard| &shard.fetched_bytes)]

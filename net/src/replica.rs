@@ -24,7 +24,7 @@ use wire::fetch::{
 use wire::{Encoded, ErrorCode, Records, encode_request};
 
 pub mod follower;
-pub mod leader;
+pub(crate) mod leader;
 mod reads;
 
 /// The version of Fetch that brokers speak with each other.

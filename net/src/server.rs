@@ -56,10 +56,10 @@ use crate::transport::inbox::{Inbox, InboxError};
 
 pub(crate) mod accept;
 mod affinity;
-pub mod authentication;
+pub(crate) mod authentication;
 mod backlog;
 pub(crate) mod guard;
-pub mod pipeline;
+pub(crate) mod pipeline;
 mod shared_listener;
 
 use affinity::{Affinity, Reason};

@@ -2,9 +2,9 @@
 //! [`frame`]s, and [`budget`] counts their memory. A [`link`] is a connection that this node opens to
 //! another node.
 
-pub mod budget;
-pub mod channel;
+pub(crate) mod budget;
+pub(crate) mod channel;
 pub(crate) mod dial;
-pub mod frame;
+pub(crate) mod frame;
 pub(crate) mod inbox;
 pub mod link;

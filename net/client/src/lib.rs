@@ -5,6 +5,8 @@
 //! [`Client::call`] sends a request and waits. [`Client::split`] gives the two directions to two
 //! threads, for many requests in flight. After an error, a connection can only be dropped.
 
+#![deny(unreachable_pub)]
+
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs};

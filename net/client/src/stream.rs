@@ -11,7 +11,10 @@ use security::tls_error::{describe, described};
 type Session = Option<Arc<Mutex<Connection>>>;
 
 /// Runs the TLS handshake, if any, and returns the two halves.
-pub fn open(mut socket: TcpStream, mut tls: Option<Connection>) -> io::Result<(Writing, Reading)> {
+pub(crate) fn open(
+    mut socket: TcpStream,
+    mut tls: Option<Connection>,
+) -> io::Result<(Writing, Reading)> {
     while let Some(tls) = tls.as_mut().filter(|tls| tls.is_handshaking()) {
         tls.complete_io(&mut socket).map_err(described)?;
     }
@@ -26,7 +29,7 @@ fn lock(tls: &Mutex<Connection>) -> io::Result<MutexGuard<'_, Connection>> {
 }
 
 #[derive(Debug)]
-pub struct Writing {
+pub(crate) struct Writing {
     pub socket: TcpStream,
     tls: Session,
     sealed: Vec<u8>,
@@ -34,7 +37,7 @@ pub struct Writing {
 
 impl Writing {
     /// The reading half must be gone.
-    pub fn into_socket(self) -> (TcpStream, Option<Connection>) {
+    pub(crate) fn into_socket(self) -> (TcpStream, Option<Connection>) {
         let sole = |tls| Arc::<Mutex<Connection>>::into_inner(tls).expect("the other half is gone");
         let tls =
             self.tls.map(|tls| sole(tls).into_inner().unwrap_or_else(PoisonError::into_inner));
@@ -61,7 +64,7 @@ impl Write for Writing {
 }
 
 #[derive(Debug)]
-pub struct Reading {
+pub(crate) struct Reading {
     buffered: BufReader<TcpStream>,
     tls: Session,
 }

@@ -6,6 +6,8 @@
 //! Every error names its source: file and line, variable, or flag. All errors are reported
 //! together, and any error keeps the broker from starting.
 
+#![deny(unreachable_pub)]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -21,14 +23,14 @@ use replication::config::ReplicationConfig;
 use security::zeroize::Zeroizing;
 
 pub mod admin;
-pub mod behaviour;
+mod behaviour;
 mod bootstrap;
-pub mod cluster;
+mod cluster;
 pub mod connections;
 pub mod copies;
 pub mod dynamic;
 mod fetch;
-pub mod healing;
+mod healing;
 mod images;
 pub mod internal;
 pub mod limits;
@@ -43,7 +45,7 @@ mod providers;
 pub mod settings;
 mod shards;
 mod share;
-pub mod store;
+mod store;
 mod streams;
 pub mod tiering;
 pub mod topic;

@@ -47,7 +47,7 @@ pub(super) struct Supplied {
 }
 
 impl Supplied {
-    pub fn hide_in(&self, problem: &mut Problem) {
+    pub(crate) fn hide_in(&self, problem: &mut Problem) {
         let value = self.value.expose_text().trim();
         if problem.source == self.source && value.len() >= HIDDEN_BYTES_MIN {
             problem.message = problem.message.replace(value, &self.placeholder);

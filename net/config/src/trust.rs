@@ -30,7 +30,6 @@ pub fn is_per_listener(name: &str) -> bool {
 }
 
 /// The text without the logins that its URLs carry before an `@`.
-#[doc(hidden)]
 pub fn hide_logins(text: &str) -> String {
     let mut parts = text.split("://");
     let mut hidden = parts.next().unwrap_or_default().to_owned();

@@ -52,7 +52,7 @@ pub(super) enum Meaning {
 
 impl Meaning {
     /// The meaning of a variable's name without its prefix.
-    pub fn of(suffix: &str) -> Meaning {
+    pub(crate) fn of(suffix: &str) -> Meaning {
         let (variable, key) = (format!("{PREFIX}{suffix}"), key_of(suffix));
         if settings::find(&key).is_some() || log::find(&key).is_some() || providers::owns(&key) {
             Meaning::Setting(key)

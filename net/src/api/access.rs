@@ -78,11 +78,11 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    pub fn of(context: RequestContext<'_>) -> Encoder {
+    pub(super) fn of(context: RequestContext<'_>) -> Encoder {
         Encoder { version: context.version, correlation_id: context.correlation_id }
     }
 
-    pub fn encode<'a>(&self, response: &impl Message<'a>) -> Encoded {
+    pub(super) fn encode<'a>(&self, response: &impl Message<'a>) -> Encoded {
         encode_response(response, self.version, self.correlation_id)
     }
 }

@@ -23,7 +23,7 @@ const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
 /// Answers DescribeAcls.
-pub async fn describe<E: NetEnv>(
+pub(crate) async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -62,7 +62,7 @@ fn listed(cluster: &Cluster, filter: Result<Filter, Refused>, to: Encoder) -> En
 }
 
 /// Answers CreateAcls.
-pub async fn create<E: NetEnv>(
+pub(crate) async fn create<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -78,7 +78,7 @@ pub async fn create<E: NetEnv>(
 }
 
 /// Answers DeleteAcls.
-pub async fn delete<E: NetEnv>(
+pub(crate) async fn delete<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -89,7 +89,7 @@ const OVERLONG_WEIGHT: usize = 32;
 impl Cost {
     /// Adds one entry with this name and number of brokers. Returns whether the request is still
     /// within the limit. A client that exceeds it loses its connection.
-    pub fn affords(&mut self, name: &str, brokers: usize) -> bool {
+    pub(super) fn affords(&mut self, name: &str, brokers: usize) -> bool {
         let weight = if name.len() > TOPIC_NAME_BYTES_MAX { OVERLONG_WEIGHT } else { 1 };
         self.0 = self.0.saturating_add(name.len() * weight + brokers.saturating_mul(4) + 64);
         self.0 <= COST_MAX
@@ -147,7 +147,7 @@ pub(super) struct Uncharged(RefCell<BTreeMap<String, i32>>);
 
 impl Uncharged {
     /// Notes a topic. A client that is over its quota gets the `expected` error at once.
-    pub fn add(
+    pub(super) fn add(
         &self,
         context: RequestContext<'_>,
         (topic, count): (&str, i32),
@@ -159,7 +159,7 @@ impl Uncharged {
     }
 
     /// Charges a topic of the response, if it may have got its partitions.
-    pub fn settle<E: NetEnv>(
+    pub(super) fn settle<E: NetEnv>(
         &self,
         shard: &Shard<E>,
         context: RequestContext<'_>,

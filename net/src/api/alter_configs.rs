@@ -51,7 +51,7 @@ struct Wanted<'a> {
 }
 
 /// Answers AlterConfigs. Settings that the request omits return to their defaults.
-pub async fn alter_configs<E: NetEnv>(
+pub(crate) async fn alter_configs<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -72,7 +72,7 @@ pub async fn alter_configs<E: NetEnv>(
 }
 
 /// Answers IncrementalAlterConfigs. Settings that the request omits keep their values.
-pub async fn incremental_alter_configs<E: NetEnv>(
+pub(crate) async fn incremental_alter_configs<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -27,7 +27,7 @@ static TOLD: LazyLock<Vec<ApiVersion>> = LazyLock::new(|| {
 
 /// Answers ApiVersions. A request of an unknown version gets a version 0 response, so that the
 /// client can read the supported versions (KIP-511). The body of such a request is not read.
-pub fn api_versions<E: NetEnv>(
+pub(crate) fn api_versions<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

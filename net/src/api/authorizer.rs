@@ -79,7 +79,7 @@ impl Policy<'_> {
 
 impl RequestContext<'_> {
     /// Whether ACLs are enforced.
-    pub fn has_authorizer(&self) -> bool {
+    pub(crate) fn has_authorizer(&self) -> bool {
         self.policy.settings.authorizer
     }
 
@@ -106,7 +106,11 @@ impl RequestContext<'_> {
     /// # Errors
     /// The `…_AUTHORIZATION_FAILED` of the resource's type. THROTTLING_QUOTA_EXCEEDED if the client
     /// has used up its part of the audit trail.
-    pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
+    pub(crate) fn authorize(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), ErrorCode> {
         use Operation::{Alter, AlterConfigs, Create, CreateTokens, Delete};
         let image = self.policy.image.borrow();
         let (is_allowed, rule) = self.decide(&image, operation, resource);
@@ -151,7 +155,7 @@ impl RequestContext<'_> {
     }
 
     /// Checks an operation without an audit line, for a handler that filters a list.
-    pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(&self.policy.image.borrow(), operation, resource).0
     }
 
@@ -162,7 +166,7 @@ impl RequestContext<'_> {
     }
 
     /// Whether the operation is allowed on at least one topic name (KIP-679).
-    pub fn may_any_topic(&self, operation: Operation) -> bool {
+    pub(crate) fn may_any_topic(&self, operation: Operation) -> bool {
         let image = self.policy.image.borrow();
         let (acls, host) = (image.cluster().acls(), self.peer.ip().to_canonical());
         // No topic has this name, so only the rules for all topics apply to it.
@@ -171,7 +175,7 @@ impl RequestContext<'_> {
     }
 
     /// The operations that are allowed on a resource, one bit each (`authorized_operations`, KIP-430).
-    pub fn operations(&self, resource: Resource<'_>) -> i32 {
+    pub(crate) fn operations(&self, resource: Resource<'_>) -> i32 {
         let allowed =
             resource.operations().iter().filter(|&&operation| self.may(operation, resource));
         allowed.map(|&operation| 1 << operation as i8).sum()
@@ -187,7 +191,7 @@ impl RequestContext<'_> {
     }
 
     /// Writes an administrative change to the audit trail.
-    pub fn audit(&self, change: fmt::Arguments<'_>) {
+    pub(crate) fn audit(&self, change: fmt::Arguments<'_>) {
         if self.has_trail() {
             let line = self.audit_line(change);
             self.charge_trail(STAMP_BYTES + line.len());

@@ -20,7 +20,7 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
 /// Answers DescribeClientQuotas (Kafka's `ClientQuotasImage.describe`).
-pub async fn describe<E: NetEnv>(
+pub(crate) async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -96,7 +96,7 @@ fn components<'a>(
 }
 
 /// Answers AlterClientQuotas.
-pub async fn alter<E: NetEnv>(
+pub(crate) async fn alter<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -24,7 +24,7 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
 /// Answers DescribeCluster.
-pub fn describe_cluster<E: NetEnv>(
+pub(crate) fn describe_cluster<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -65,7 +65,7 @@ const DECISION_WAIT_MS: i32 = 60_000;
 
 /// Answers UnregisterBroker. A live broker is unregistered too, as in Kafka. It comes back when it
 /// registers again.
-pub async fn unregister_broker<E: NetEnv>(
+pub(crate) async fn unregister_broker<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     body: Reader<'_>,
@@ -123,7 +123,7 @@ const RESOURCES: [i8; 5] = [
 ];
 
 /// Answers ListConfigResources.
-pub fn list_config_resources<E: NetEnv>(
+pub(crate) fn list_config_resources<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -54,7 +54,7 @@ const SEARCHES_MAX: usize = 2;
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Answers ConsumerGroupHeartbeat.
-pub async fn heartbeat<E: NetEnv>(
+pub(crate) async fn heartbeat<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -181,7 +181,7 @@ pub(super) fn told_topic(
 }
 
 /// Answers ConsumerGroupDescribe.
-pub async fn describe<E: NetEnv>(
+pub(crate) async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

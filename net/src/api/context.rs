@@ -9,7 +9,7 @@ use std::sync::Arc;
 use config::limits::LimitsConfig;
 use coordinator::image::Image;
 use engine::time::Instant;
-use security::{Principal, Protocol, Settings};
+use security::{Principal, Settings};
 use wire::apis::Api;
 use wire::{Encoded, Message, RequestHeader, encode_response_within};
 
@@ -22,7 +22,7 @@ use crate::limits::hits::Hits;
 
 /// The kind of peer that a listener is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Role {
+pub(crate) enum Role {
     /// Producers, consumers and tools.
     Client,
     /// Other brokers (`inter.broker.listener.name`). Followers fetch only here. A client's connection
@@ -34,18 +34,16 @@ pub enum Role {
 
 /// A listener of this node.
 #[derive(Clone, Debug)]
-pub struct Listener {
+pub(crate) struct Listener {
     /// Its name in `listeners`. Responses give the addresses that brokers advertise under this name.
     pub name: String,
-    /// Whether it speaks TLS and SASL.
-    pub protocol: Protocol,
     /// The kind of peer that it is for.
     pub role: Role,
 }
 
 /// The other end of a connection.
 #[derive(Clone, Debug)]
-pub struct Client {
+pub(crate) struct Client {
     /// The listener that accepted the connection.
     pub listener: Listener,
     /// The client's address.
@@ -58,7 +56,7 @@ pub struct Client {
 
 impl Client {
     /// A client that has not logged in.
-    pub fn new(listener: Listener, peer: SocketAddr) -> Client {
+    pub(crate) fn new(listener: Listener, peer: SocketAddr) -> Client {
         Client {
             listener,
             peer,
@@ -68,19 +66,19 @@ impl Client {
     }
 
     /// Gives it the name that it has proved.
-    pub fn log_in(&mut self, principal: Principal) {
+    pub(crate) fn log_in(&mut self, principal: Principal) {
         self.tenant = Tenant::of(&principal, self.peer.ip());
         self.principal = principal;
     }
 
     /// The client as limits see it.
-    pub fn tenant(&self) -> Tenant {
+    pub(crate) fn tenant(&self) -> Tenant {
         self.tenant
     }
 }
 
 /// The ACLs and quotas that one request is checked against.
-pub struct Policy<'p> {
+pub(crate) struct Policy<'p> {
     pub(super) settings: &'p Settings,
     pub(super) usage: &'p Usage,
     pub(super) limits: &'p LimitsConfig,
@@ -95,7 +93,7 @@ pub struct Policy<'p> {
 
 impl<'p> Policy<'p> {
     /// The rules of a node with these options and this metadata.
-    pub fn new(options: &'p Options, image: &'p RefCell<Arc<Image>>) -> Policy<'p> {
+    pub(crate) fn new(options: &'p Options, image: &'p RefCell<Arc<Image>>) -> Policy<'p> {
         let (settings, usage) = (&options.broker.security, &*options.usage);
         let (limits, hits) = (&options.broker.limits, &options.metrics.limits);
         let response_bytes_max = options.sizing.response_bytes();
@@ -111,14 +109,14 @@ impl<'p> Policy<'p> {
     }
 
     /// The rules of a shard.
-    pub fn of<E: NetEnv>(shard: &'p Shard<E>) -> Policy<'p> {
+    pub(crate) fn of<E: NetEnv>(shard: &'p Shard<E>) -> Policy<'p> {
         Policy::new(shard.options(), &shard.metadata.image)
     }
 }
 
 /// Everything that a handler knows about a request besides its body.
 #[derive(Clone, Copy)]
-pub struct RequestContext<'c> {
+pub(crate) struct RequestContext<'c> {
     /// The API.
     pub api: &'static Api,
     /// The version of the request, and of its response.
@@ -141,12 +139,12 @@ pub struct RequestContext<'c> {
 
 impl<'c> RequestContext<'c> {
     /// The client as limits see it.
-    pub fn tenant(&self) -> Tenant {
+    pub(crate) fn tenant(&self) -> Tenant {
         self.tenant
     }
 
     /// The context of the request with this header.
-    pub fn new(
+    pub(crate) fn new(
         header: &RequestHeader<'c>,
         client: &'c Client,
         policy: &'c Policy<'c>,
@@ -169,7 +167,7 @@ impl<'c> RequestContext<'c> {
     }
 
     /// Encodes the response. The pipeline sets its throttle time.
-    pub fn encode<'a>(&self, response: &impl Message<'a>) -> Encoded {
+    pub(crate) fn encode<'a>(&self, response: &impl Message<'a>) -> Encoded {
         encode_response_within(
             response,
             self.version,
@@ -181,8 +179,7 @@ impl<'c> RequestContext<'c> {
     /// The context of an anonymous Metadata request on the listener `here`.
     #[cfg(test)]
     pub(super) fn of_test(version: i16) -> RequestContext<'static> {
-        let listener =
-            Listener { name: "here".into(), protocol: Protocol::Plaintext, role: Role::Client };
+        let listener = Listener { name: "here".into(), role: Role::Client };
         let client = Client::new(listener, ([127, 0, 0, 1], 1).into());
         let (settings, usage, limits, hits) =
             Box::leak(Box::<(Settings, Usage, LimitsConfig, Hits)>::default());

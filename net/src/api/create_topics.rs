@@ -25,7 +25,7 @@ const BROKERS_WAIT_MAX: Duration = Duration::from_secs(5);
 const BROKERS_POLL: Duration = Duration::from_millis(50);
 
 /// Answers CreateTopics. When the response reports a topic as created, every shard knows it.
-pub async fn create_topics<E: NetEnv>(
+pub(crate) async fn create_topics<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -25,7 +25,7 @@ use crate::env::NetEnv;
 /// The users and delegation tokens of an image, for logins.
 ///
 /// A token is valid only under the `delegation.token.secret.key` that issued it, as in Kafka.
-pub struct Stored<'i>(pub &'i dyn Fn() -> Arc<Image>, pub &'i security::Settings);
+pub(crate) struct Stored<'i>(pub &'i dyn Fn() -> Arc<Image>, pub &'i security::Settings);
 
 impl sasl::Credentials for Stored<'_> {
     fn user(&self, name: &str, hash: scram::Hash) -> Option<scram::Credential> {
@@ -87,7 +87,7 @@ fn unique<'n, T>(all: impl Iterator<Item = (&'n str, T)>) -> BTreeMap<&'n str, O
 }
 
 /// Answers DescribeUserScramCredentials (Kafka's `ScramImage.describe`).
-pub async fn describe<E: NetEnv>(
+pub(crate) async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -146,7 +146,7 @@ fn listed(cluster: &Cluster, names: &[&str], allowed: Result<(), Refused>, to: E
 }
 
 /// Answers AlterUserScramCredentials. The salted password does not leave this broker.
-pub async fn alter<E: NetEnv>(
+pub(crate) async fn alter<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

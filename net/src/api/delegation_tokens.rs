@@ -37,7 +37,7 @@ const RENEWERS_BYTES_MAX: usize = 64 << 10;
 struct Renewals(engine::wait::Semaphore);
 
 /// Answers CreateDelegationToken.
-pub async fn create<E: NetEnv>(
+pub(crate) async fn create<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -111,7 +111,7 @@ async fn issue<E: NetEnv>(
 }
 
 /// Answers RenewDelegationToken.
-pub async fn renew<E: NetEnv>(
+pub(crate) async fn renew<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -128,7 +128,7 @@ pub async fn renew<E: NetEnv>(
 }
 
 /// Answers ExpireDelegationToken.
-pub async fn expire<E: NetEnv>(
+pub(crate) async fn expire<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -161,7 +161,7 @@ async fn set_expiry<E: NetEnv>(
 }
 
 /// Answers DescribeDelegationToken. As in Kafka, a client that may see a token gets its HMAC.
-pub async fn describe<E: NetEnv>(
+pub(crate) async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

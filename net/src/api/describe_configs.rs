@@ -43,7 +43,7 @@ const RESOURCES_BESIDE_MAX: usize = 50;
 
 /// A place that a value comes from, or could come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin {
+pub(crate) struct Origin {
     /// The setting's name there.
     pub name: &'static str,
     /// Its value there.
@@ -54,7 +54,7 @@ pub struct Origin {
 
 /// A setting as the response reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QueryResult {
+pub(crate) struct QueryResult {
     /// Its name.
     pub name: &'static str,
     /// Its value; `None`: unset.
@@ -71,7 +71,7 @@ pub struct QueryResult {
 
 impl QueryResult {
     /// Where its value comes from: `SOURCE_…`.
-    pub fn source(&self) -> i8 {
+    pub(crate) fn source(&self) -> i8 {
         self.origins.first().map_or(SOURCE_DEFAULT, |origin| origin.source)
     }
 
@@ -93,7 +93,10 @@ pub(crate) struct Sources<'s> {
 }
 
 /// All settings of a topic, in the order of their names.
-pub fn of_topic<E: NetEnv>(shard: &Shard<E>, topic: &Topic) -> impl Iterator<Item = QueryResult> {
+pub(crate) fn of_topic<E: NetEnv>(
+    shard: &Shard<E>,
+    topic: &Topic,
+) -> impl Iterator<Item = QueryResult> {
     let (options, image, dynamic) = (shard.options(), &shard.image(), &shard.dynamic());
     topic_settings(Sources { options, image, dynamic }, topic).into_iter()
 }
@@ -175,10 +178,6 @@ fn given(dynamic: &Dynamic, name: &'static str) -> impl Iterator<Item = Origin> 
 
 /// All settings of a group, which need not exist. Returns the values as they were set, even if this
 /// broker's bounds are narrower by now (Kafka's `ConfigHelper.createGroupConfigEntry`).
-pub fn of_group<E: NetEnv>(shard: &Shard<E>, group: &str) -> Vec<QueryResult> {
-    group_settings(shard.options(), shard.image().group_overrides(group))
-}
-
 fn group_settings(options: &Options, overrides: Option<&Overrides>) -> Vec<QueryResult> {
     let own = overrides.map(Own::of).unwrap_or_default();
     let times = own.over(&options.broker.groups.consumer.times.usual);
@@ -373,7 +372,7 @@ fn of_broker(shown: &ConfigEntry, dynamic: &Dynamic) -> QueryResult {
 }
 
 /// Answers DescribeConfigs.
-pub async fn describe_configs<E: NetEnv>(
+pub(crate) async fn describe_configs<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -404,7 +403,7 @@ pub(crate) struct Describer<'a> {
 }
 
 impl<'a> Describer<'a> {
-    pub fn describe(
+    pub(crate) fn describe(
         &mut self,
         sources: Sources<'_>,
         context: RequestContext<'_>,

@@ -63,7 +63,7 @@ pub(super) fn named(groups: &[&str], places: &[usize]) -> Vec<String> {
 }
 
 /// Answers DescribeGroups.
-pub async fn describe<E: NetEnv>(
+pub(crate) async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -140,7 +140,7 @@ fn told_group(
 }
 
 /// Answers ListGroups: all groups of all partitions of the topic that this broker leads.
-pub async fn list<E: NetEnv>(
+pub(crate) async fn list<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -195,7 +195,7 @@ pub async fn list<E: NetEnv>(
 }
 
 /// Answers DeleteGroups.
-pub async fn delete<E: NetEnv>(
+pub(crate) async fn delete<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

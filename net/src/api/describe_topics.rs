@@ -24,7 +24,7 @@ use crate::broker::shard::Shard;
 use crate::env::NetEnv;
 
 /// Answers DescribeTopicPartitions (Kafka's `DescribeTopicPartitionsRequestHandler`). `None`: the client has `left` its queue.
-pub async fn describe_topic_partitions<E: NetEnv>(
+pub(crate) async fn describe_topic_partitions<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -16,7 +16,7 @@ use crate::env::NetEnv;
 
 /// Handles a request. Bytes behind the body are ignored, as in Kafka. `left` rises when the client hangs up.
 /// `None`: it did so while the request waited in a queue.
-pub async fn dispatch<E: NetEnv>(
+pub(crate) async fn dispatch<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     body: Reader<'_>,

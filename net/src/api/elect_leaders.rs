@@ -29,7 +29,7 @@ type Elected = (String, PartitionIndex, Result<(), Refusal>);
 
 /// Answers ElectLeaders (Kafka's `ControllerApis.handleElectLeaders`). When the response reports a
 /// leader as elected, every shard of this broker knows it.
-pub async fn elect_leaders<E: NetEnv>(
+pub(crate) async fn elect_leaders<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

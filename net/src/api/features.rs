@@ -19,7 +19,7 @@ use crate::env::NetEnv;
 
 /// Answers UpdateFeatures (Kafka's `QuorumController.updateFeatures`). Either all changes apply or
 /// none does. The error names the first change that fails.
-pub async fn update_features<E: NetEnv>(
+pub(crate) async fn update_features<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     body: Reader<'_>,

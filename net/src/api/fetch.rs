@@ -51,7 +51,7 @@ const IDS_VERSION_MIN: i16 = 13;
 const LOOK_PAUSE_PER_MIB: Duration = Duration::from_millis(10);
 
 /// A Fetch in progress.
-pub struct Fetch {
+pub(crate) struct Fetch {
     /// The request's header, without the client id.
     header: RequestHeader<'static>,
     terms: Terms,
@@ -75,7 +75,7 @@ async fn find_session<E: NetEnv>(shard: &Shard<E>, id: i32, tenant: Tenant) {
 }
 
 /// Takes a Fetch in, and applies it to its session.
-pub async fn start<E: NetEnv>(
+pub(crate) async fn start<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     request: &FetchRequest<'_>,
@@ -167,12 +167,12 @@ impl Fetch {
     }
 
     /// About how many bytes it takes while it waits, beside its view.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         size_of_val(&*self.wants) + size_of_val(&*self.forgotten)
     }
 
     /// Shortens its wait for records to `most`.
-    pub fn limit_wait(&mut self, most: Duration) {
+    pub(crate) fn limit_wait(&mut self, most: Duration) {
         self.max_wait = self.max_wait.min(most);
     }
 

@@ -26,7 +26,7 @@ type Nobody = (ErrorCode, &'static str);
 
 /// Answers FindCoordinator (Kafka's `KafkaApis.handleFindCoordinatorRequest`). The first key of
 /// each type creates the internal topic for that type.
-pub async fn find_coordinator<E: NetEnv>(
+pub(crate) async fn find_coordinator<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -107,7 +107,7 @@ const MEMBER_EPOCHS: i16 = 9;
 const BY_ID: i16 = 10;
 
 /// Answers OffsetCommit.
-pub async fn commit<E: NetEnv>(
+pub(crate) async fn commit<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -256,7 +256,7 @@ fn questions<'a>(request: &OffsetFetchRequest<'a>, version: i16) -> Vec<Question
 }
 
 /// Answers OffsetFetch.
-pub async fn fetch<E: NetEnv>(
+pub(crate) async fn fetch<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -464,7 +464,7 @@ fn topics_of<'a>(
 }
 
 /// Answers OffsetDelete.
-pub async fn delete<E: NetEnv>(
+pub(crate) async fn delete<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

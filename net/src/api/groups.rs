@@ -66,7 +66,7 @@ async fn ask_and_wait<E: NetEnv>(
 }
 
 /// Answers JoinGroup.
-pub async fn join<E: NetEnv>(
+pub(crate) async fn join<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -157,7 +157,7 @@ fn protocol_name(version: i16, name: Option<String>) -> Option<Cow<'static, str>
 }
 
 /// Answers SyncGroup. A client that assigns to more members than a group can have loses its connection.
-pub async fn sync<E: NetEnv>(
+pub(crate) async fn sync<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -211,7 +211,7 @@ pub async fn sync<E: NetEnv>(
 }
 
 /// Answers Heartbeat.
-pub async fn heartbeat<E: NetEnv>(
+pub(crate) async fn heartbeat<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -236,7 +236,7 @@ pub async fn heartbeat<E: NetEnv>(
 }
 
 /// Answers LeaveGroup.
-pub async fn leave<E: NetEnv>(
+pub(crate) async fn leave<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -22,7 +22,7 @@ use crate::env::NetEnv;
 const EXAMINE_MAX: Duration = Duration::from_secs(1);
 
 /// Answers DescribeHealth. A stalled disk cannot delay it beyond a second.
-pub async fn describe<E: NetEnv>(
+pub(super) async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -122,7 +122,7 @@ pub async fn describe<E: NetEnv>(
 }
 
 /// Answers StartScrub.
-pub fn start_scrub<E: NetEnv>(
+pub(super) fn start_scrub<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -137,7 +137,7 @@ pub fn start_scrub<E: NetEnv>(
 }
 
 /// Answers ReadReplica, whatever this replica's role is.
-pub async fn read_replica<E: NetEnv>(
+pub(super) async fn read_replica<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

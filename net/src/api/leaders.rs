@@ -11,7 +11,7 @@ use wire::produce::{LeaderIdAndEpoch, NodeEndpoint};
 use super::admin;
 
 /// The leaders that a response names, with their endpoints.
-pub struct Leaders<'i> {
+pub(crate) struct Leaders<'i> {
     image: &'i Image,
     /// The client's listener.
     listener: &'i str,
@@ -22,7 +22,7 @@ pub struct Leaders<'i> {
 
 impl<'i> Leaders<'i> {
     /// An empty set for a client of `listener`.
-    pub fn new(image: &'i Image, listener: &'i str) -> Leaders<'i> {
+    pub(crate) fn new(image: &'i Image, listener: &'i str) -> Leaders<'i> {
         Leaders { image, listener, named: BTreeSet::new(), me: None }
     }
 
@@ -34,7 +34,7 @@ impl<'i> Leaders<'i> {
 
     /// The leader and leader epoch of a partition that was refused with `error`. Names no leader if
     /// the error is not about leadership.
-    pub fn of(&mut self, error: ErrorCode, id: Option<TopicPartition>) -> LeaderIdAndEpoch {
+    pub(crate) fn of(&mut self, error: ErrorCode, id: Option<TopicPartition>) -> LeaderIdAndEpoch {
         if !matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
             return LeaderIdAndEpoch::default();
         }
@@ -50,7 +50,7 @@ impl<'i> Leaders<'i> {
     }
 
     /// The endpoints of the named leaders that clients of the listener can reach.
-    pub fn endpoints(&self) -> Vec<NodeEndpoint<'i>> {
+    pub(crate) fn endpoints(&self) -> Vec<NodeEndpoint<'i>> {
         let endpoint = |id: &BrokerId| {
             let broker = self.image.broker(*id).filter(|broker| !broker.fenced)?;
             let endpoint = admin::endpoint(broker, self.listener)?;

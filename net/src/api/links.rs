@@ -35,7 +35,7 @@ use crate::mirror;
 const REASON_BYTES_MAX: usize = 2 << 10;
 
 /// Answers DescribeLinks.
-pub fn describe<E: NetEnv>(
+pub(crate) fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -181,7 +181,7 @@ async fn check_allowed<E: NetEnv>(
 }
 
 /// Answers AlterLink.
-pub async fn alter<E: NetEnv>(
+pub(crate) async fn alter<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -27,7 +27,7 @@ use crate::env::NetEnv;
 
 /// Answers DescribeLogDirs. Partitions that are not there, or whose log is offline, are left out,
 /// as Kafka does.
-pub async fn describe_log_dirs<E: NetEnv>(
+pub(crate) async fn describe_log_dirs<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -135,7 +135,7 @@ pub async fn describe_log_dirs<E: NetEnv>(
 /// Answers AlterReplicaLogDirs (Kafka's `ReplicaManager.alterReplicaLogDirs`). The partitions begin
 /// to move, and DescribeLogDirs reports their progress. A partition that is not on this broker yet
 /// will be created in the directory.
-pub async fn alter_replica_log_dirs<E: NetEnv>(
+pub(crate) async fn alter_replica_log_dirs<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

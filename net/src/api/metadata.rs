@@ -54,7 +54,7 @@ impl Wanted<'_> {
 type Refused<'a> = BTreeMap<&'a str, ErrorCode>;
 
 /// Answers Metadata. `None`: the client has `left` its queue.
-pub async fn metadata<E: NetEnv>(
+pub(crate) async fn metadata<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -346,7 +346,7 @@ pub(super) struct Placed {
 
 impl Placed {
     /// Kafka's `KRaftMetadataCache.getPartitionMetadata`.
-    pub fn of(image: &Image, context: RequestContext<'_>, partition: &Partition) -> Placed {
+    pub(super) fn of(image: &Image, context: RequestContext<'_>, partition: &Partition) -> Placed {
         let reached = |id| {
             let broker = image.broker(id);
             broker.is_some_and(|broker| admin::is_reached(broker, &context.listener.name))

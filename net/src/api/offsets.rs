@@ -80,7 +80,7 @@ fn named_twice<'r, P: Field<'r> + Clone + 'r>(
 }
 
 /// Answers ListOffsets.
-pub async fn list_offsets<E: NetEnv>(
+pub(crate) async fn list_offsets<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -164,7 +164,7 @@ fn listed(
 }
 
 /// Answers OffsetForLeaderEpoch.
-pub async fn offset_for_leader_epoch<E: NetEnv>(
+pub(crate) async fn offset_for_leader_epoch<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -215,7 +215,7 @@ pub async fn offset_for_leader_epoch<E: NetEnv>(
 
 /// Answers DeleteRecords (Kafka's `ReplicaManager.deleteRecords`). The client's timeout is for
 /// the followers, and ends when it has `left`.
-pub async fn delete_records<E: NetEnv>(
+pub(crate) async fn delete_records<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -53,7 +53,7 @@ use crate::transport::budget::Account;
 use crate::transport::frame::Frame;
 
 /// A Produce in progress.
-pub struct Produce<E: NetEnv> {
+pub(crate) struct Produce<E: NetEnv> {
     version: i16,
     correlation_id: i32,
     acks: Acks,
@@ -189,7 +189,7 @@ async fn authorize_producers<E: NetEnv>(
 
 /// Forwards the batches of other shards and appends those of this shard. `connection` is the number
 /// of the request's connection, and `account` its memory.
-pub async fn start<E: NetEnv>(
+pub(crate) async fn start<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     connection: u64,
@@ -299,19 +299,14 @@ const REPEATED: &str = "the request names the partition more than once";
 const DENIED: &str = "the client may not write to this topic, or not with this transactional id";
 
 impl<E: NetEnv> Produce<E> {
-    /// Whether the client expects a response.
-    pub fn is_answered(&self) -> bool {
-        self.acks != Acks::None
-    }
-
     /// Whether [`Produce::finish`] has nothing to wait for.
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         let mut tickets = self.own.iter().flat_map(|(_, appended)| appended.0.iter().flatten());
         tickets.all(Ticket::is_done) && self.calls.iter().all(|(_, call)| call.is_answered())
     }
 
     /// About how many bytes it takes while it waits.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         // Another shard may hold a part and a ticket for each.
         let partition = size_of::<(Entry, Part, Result<Ticket, Failure>)>();
         let size = |of: &Topic| size_of::<Topic>() + of.name.as_ref().map_or(0, |it| it.len());
@@ -464,7 +459,7 @@ impl<E: NetEnv> Produce<E> {
     /// Waits until everything is as durable as requested or the timeout expires, and encodes the
     /// response. Returns `None` for `acks = 0`, which has no response. An error then closes the
     /// connection, as in Kafka, because the client has no other way to learn of it.
-    pub async fn finish(
+    pub(crate) async fn finish(
         mut self,
         shard: &Shard<E>,
         listener: &str,

@@ -49,7 +49,7 @@ const PRODUCERS_TOLD_MAX: usize = 100_000;
 
 /// The producer ids that a shard may give out.
 #[derive(Default)]
-pub struct ProducerIds {
+pub(crate) struct ProducerIds {
     block: Cell<Option<ProducerIdBlock>>,
     /// Raised to 1 when the controller has answered, if it was asked.
     asked: RefCell<Option<Watch>>,
@@ -159,7 +159,7 @@ async fn transactional<E: NetEnv>(
 /// Answers InitProducerId (Kafka's `KafkaApis.handleInitProducerIdRequest` and
 /// `TransactionCoordinator.handleInitProducerId`). A producer without a transactional id always
 /// gets a new identity, whatever it had: it counts its own epochs.
-pub async fn init_producer_id<E: NetEnv>(
+pub(crate) async fn init_producer_id<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -195,7 +195,7 @@ pub async fn init_producer_id<E: NetEnv>(
 }
 
 /// Answers DescribeProducers (Kafka's `KafkaApis.handleDescribeProducersRequest`).
-pub async fn describe_producers<E: NetEnv>(
+pub(crate) async fn describe_producers<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -42,7 +42,7 @@ const NODES_VERSION: i16 = 2;
 const UNKNOWN: i64 = -1;
 
 /// Answers DescribeQuorum (Kafka's `KafkaRaftClient.handleDescribeQuorumRequest`).
-pub async fn describe_quorum<E: NetEnv>(
+pub(crate) async fn describe_quorum<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

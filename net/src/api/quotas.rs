@@ -25,7 +25,7 @@ use super::context::{RequestContext, Role};
 use crate::broker::admission::usage::{Ledger, Meter};
 
 /// How far a client may be ahead of its rate.
-pub const BURST: Duration = Duration::from_secs(1);
+pub(crate) const BURST: Duration = Duration::from_secs(1);
 /// The same for controller mutations: Kafka's eleven windows.
 const MUTATIONS_BURST: Duration = Duration::from_secs(11);
 /// The APIs that an operator needs to raise a quota. A tiny `request_percentage` must not lock them out.
@@ -42,7 +42,7 @@ const TIME_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The quotas of one request. The default has no limit.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
-pub struct Quotas {
+pub(crate) struct Quotas {
     /// The API's own quota: bytes of a Produce or Fetch, partitions that are created or deleted.
     own: Option<(Kind, Meter)>,
     /// Whether the handler refuses the request over that quota, so that no delay is needed.
@@ -55,12 +55,12 @@ pub struct Quotas {
 
 impl Quotas {
     /// The meter of the request's time, if that counts.
-    pub fn time(&self) -> Option<Meter> {
+    pub(crate) fn time(&self) -> Option<Meter> {
         self.time
     }
 
     /// Only the API's own quota.
-    pub fn without_time(self) -> Quotas {
+    pub(crate) fn without_time(self) -> Quotas {
         Quotas { time: None, ..self }
     }
 
@@ -70,17 +70,17 @@ impl Quotas {
     }
 
     /// Most bytes of one Fetch response: the quota of one second.
-    pub fn fetch_bytes_max(&self) -> usize {
+    pub(crate) fn fetch_bytes_max(&self) -> usize {
         self.own.map_or(usize::MAX, |(_, meter)| meter.per_second as usize)
     }
 
     /// How long the request has to wait, because earlier ones exceeded a quota.
-    pub fn delay(&self, usage: &impl Ledger, now: Instant) -> Duration {
+    pub(crate) fn delay(&self, usage: &impl Ledger, now: Instant) -> Duration {
         Quotas { own: self.own.filter(|_| !self.refuses), ..*self }.throttle_time(usage, now)
     }
 
     /// How long the client has to pause from now on.
-    pub fn throttle_time(&self, usage: &impl Ledger, now: Instant) -> Duration {
+    pub(crate) fn throttle_time(&self, usage: &impl Ledger, now: Instant) -> Duration {
         let pause = |meter| usage.charge(meter, 0.0, now);
         let own = self.own.map(|(_, meter)| pause(meter));
         let most = if self.raises { TIME_PAUSE_MAX } else { Duration::MAX };
@@ -94,7 +94,7 @@ impl Quotas {
     }
 
     /// Charges bytes or partitions, if the request has a quota of this kind.
-    pub fn charge(&self, usage: &impl Ledger, kind: Kind, units: usize, now: Instant) {
+    pub(crate) fn charge(&self, usage: &impl Ledger, kind: Kind, units: usize, now: Instant) {
         if let Some((_, meter)) = self.own.filter(|own| own.0 == kind) {
             usage.charge(meter, units as f64, now);
         }
@@ -103,7 +103,7 @@ impl Quotas {
 
 impl RequestContext<'_> {
     /// The quotas of this request. Other brokers have none.
-    pub fn quotas(&self) -> Quotas {
+    pub(crate) fn quotas(&self) -> Quotas {
         if self.policy.image.borrow().cluster().quotas().is_empty()
             || self.listener.role != Role::Client
                 && self.may(Operation::ClusterAction, Resource::Cluster)
@@ -137,7 +137,7 @@ impl RequestContext<'_> {
     /// # Errors
     /// THROTTLING_QUOTA_EXCEEDED if the quota is exceeded already and the client understands that code
     /// (`strict`). Nothing is charged then.
-    pub fn mutate(&self, partitions: usize, strict: bool) -> Result<(), ErrorCode> {
+    pub(crate) fn mutate(&self, partitions: usize, strict: bool) -> Result<(), ErrorCode> {
         let Some(meter) = self.meter(Kind::ControllerMutations) else { return Ok(()) };
         let charge = |units: usize| self.policy.usage.charge(meter, units as f64, self.begun_at);
         if strict && !charge(0).is_zero() {

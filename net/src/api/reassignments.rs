@@ -27,7 +27,7 @@ use crate::env::NetEnv;
 
 /// Answers AlterPartitionReassignments. Success means only that a move has begun: the replicas must
 /// catch up first.
-pub async fn alter<E: NetEnv>(
+pub(crate) async fn alter<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -105,7 +105,7 @@ fn by_topic<'a>(
 }
 
 /// Answers ListPartitionReassignments. Unknown topics and partitions count as not moving.
-pub async fn list<E: NetEnv>(
+pub(crate) async fn list<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -33,11 +33,11 @@ const CROWDED_PARTITIONS_MAX: usize = 64;
 
 /// The number of partitions that all connections of a shard remember.
 #[derive(Clone, Default)]
-pub struct Remembered(Rc<Cell<usize>>);
+pub(crate) struct Remembered(Rc<Cell<usize>>);
 
 /// By partition, the last error of one connection, and how many more batches may share it.
 #[derive(Default)]
-pub struct Refusals(BTreeMap<TopicPartition, (ErrorCode, u8)>, Remembered);
+pub(crate) struct Refusals(BTreeMap<TopicPartition, (ErrorCode, u8)>, Remembered);
 
 impl Drop for Refusals {
     fn drop(&mut self) {
@@ -47,17 +47,17 @@ impl Drop for Refusals {
 
 impl Refusals {
     /// Those of a new connection, which count for `shard`.
-    pub fn new(shard: &Remembered) -> Refusals {
+    pub(crate) fn new(shard: &Remembered) -> Refusals {
         Refusals(BTreeMap::new(), shard.clone())
     }
 
     /// Whether no batch is expected to come again.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Records the next outcome for a partition, and changes it if it follows a refusal.
-    pub fn on_outcome(&mut self, id: TopicPartition, outcome: &mut Outcome) {
+    pub(crate) fn on_outcome(&mut self, id: TopicPartition, outcome: &mut Outcome) {
         let others = self.1.0.get() - self.0.len();
         match (outcome.as_ref().map_err(errors::of_produce), self.0.remove(&id)) {
             (Err(ErrorCode::OutOfOrderSequenceNumber), Some((code, left @ 1..))) => {

@@ -84,7 +84,7 @@ fn shared_ends(image: &Image, name: &str, stored: TopicId) -> Vec<Option<Offset>
 }
 
 /// Answers ListStoredTopics.
-pub async fn list<E: NetEnv>(
+pub(super) async fn list<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -202,7 +202,7 @@ async fn alter<E: NetEnv>(shard: &Shard<E>, change: TierChange) -> Result<(), Fa
 }
 
 /// Answers RestoreTopic.
-pub async fn restore<E: NetEnv>(
+pub(super) async fn restore<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

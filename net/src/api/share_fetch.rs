@@ -161,7 +161,7 @@ fn by_topic<P, T>(
 }
 
 /// Answers ShareAcknowledge.
-pub async fn acknowledge<E: NetEnv>(
+pub(crate) async fn acknowledge<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -270,7 +270,7 @@ struct Part {
 }
 
 /// Answers ShareFetch. `account` counts the connection's memory. It waits for records at most until `wait_ends`.
-pub async fn fetch<E: NetEnv>(
+pub(crate) async fn fetch<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

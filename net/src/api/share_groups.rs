@@ -38,7 +38,7 @@ pub(super) fn admit<E: NetEnv>(
 }
 
 /// Answers ShareGroupHeartbeat.
-pub async fn heartbeat<E: NetEnv>(
+pub(crate) async fn heartbeat<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -93,7 +93,7 @@ async fn beat<E: NetEnv>(
 }
 
 /// Answers ShareGroupDescribe.
-pub async fn describe<E: NetEnv>(
+pub(crate) async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

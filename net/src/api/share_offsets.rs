@@ -38,7 +38,7 @@ fn find_topic<E: NetEnv>(
 }
 
 /// Answers DescribeShareGroupOffsets.
-pub async fn describe<E: NetEnv>(
+pub(crate) async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -148,7 +148,7 @@ fn described(
 }
 
 /// Answers AlterShareGroupOffsets.
-pub async fn alter<E: NetEnv>(
+pub(crate) async fn alter<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -199,7 +199,7 @@ pub async fn alter<E: NetEnv>(
 }
 
 /// Answers DeleteShareGroupOffsets.
-pub async fn delete<E: NetEnv>(
+pub(crate) async fn delete<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -18,7 +18,7 @@ fn authorize(context: RequestContext<'_>) -> Result<(), ErrorCode> {
 }
 
 /// Answers ShareStore.
-pub async fn store<E: NetEnv>(
+pub(crate) async fn store<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -35,7 +35,7 @@ pub async fn store<E: NetEnv>(
 }
 
 /// Answers ShareInspect. A client without the right gets no window.
-pub async fn inspect<E: NetEnv>(
+pub(crate) async fn inspect<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -52,7 +52,7 @@ pub async fn inspect<E: NetEnv>(
 }
 
 /// Answers DeadLetters.
-pub async fn append_dead_letters<E: NetEnv>(
+pub(crate) async fn append_dead_letters<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -104,7 +104,7 @@ fn failure(fault: &Fault, group: &str) -> Failure {
 }
 
 /// Answers StreamsGroupHeartbeat.
-pub async fn heartbeat<E: NetEnv>(
+pub(super) async fn heartbeat<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -210,7 +210,7 @@ async fn create<E: NetEnv>(
 }
 
 /// Answers StreamsGroupDescribe.
-pub async fn describe<E: NetEnv>(
+pub(super) async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

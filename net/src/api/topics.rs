@@ -19,7 +19,7 @@ use crate::env::NetEnv;
 
 /// Answers DeleteTopics. When the response reports a topic as deleted, no shard serves it any more.
 /// Its files are removed afterwards.
-pub async fn delete_topics<E: NetEnv>(
+pub(crate) async fn delete_topics<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -116,7 +116,7 @@ fn not_deleted(
 }
 
 /// Answers CreatePartitions.
-pub async fn create_partitions<E: NetEnv>(
+pub(crate) async fn create_partitions<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

@@ -58,7 +58,7 @@ pub(super) fn producer(id: i64, epoch: i16) -> Producer {
 }
 
 /// Answers AddPartitionsToTxn (Kafka's `KafkaApis.handleAddPartitionsToTxnRequest`).
-pub async fn add_partitions<E: NetEnv>(
+pub(crate) async fn add_partitions<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -227,7 +227,7 @@ fn topic_results<'a>(
 }
 
 /// Answers AddOffsetsToTxn: adds the group's partition of `__consumer_offsets` to the transaction.
-pub async fn add_offsets<E: NetEnv>(
+pub(crate) async fn add_offsets<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -270,7 +270,7 @@ pub async fn add_offsets<E: NetEnv>(
 }
 
 /// Answers EndTxn once the decision is committed. The partitions get their markers afterwards.
-pub async fn end<E: NetEnv>(
+pub(crate) async fn end<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -310,7 +310,7 @@ pub async fn end<E: NetEnv>(
 
 /// Answers WriteTxnMarkers: from the coordinators of transactions, and from an operator who aborts
 /// a transaction that hangs (KIP-664).
-pub async fn write_markers<E: NetEnv>(
+pub(crate) async fn write_markers<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -369,7 +369,7 @@ pub async fn write_markers<E: NetEnv>(
 }
 
 /// Answers DescribeTransactions.
-pub async fn describe<E: NetEnv>(
+pub(crate) async fn describe<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,
@@ -436,7 +436,7 @@ fn state<'a>(id: &'a str, described: Result<Described, ErrorCode>) -> Transactio
 
 /// Answers ListTransactions: those of all partitions of `__transaction_state` that this broker
 /// leads.
-pub async fn list<E: NetEnv>(
+pub(crate) async fn list<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

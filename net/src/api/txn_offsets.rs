@@ -32,7 +32,7 @@ const ADDING_VERSION_MIN: i16 = 5;
 const BY_ID: i16 = 6;
 
 /// Answers TxnOffsetCommit (Kafka's `KafkaApis.handleTxnOffsetCommitRequest`).
-pub async fn commit<E: NetEnv>(
+pub(crate) async fn commit<E: NetEnv>(
     shard: &Shard<E>,
     context: RequestContext<'_>,
     mut body: Reader<'_>,

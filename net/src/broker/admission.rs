@@ -16,13 +16,13 @@ use crate::limits::pool::{Charge, CountedPool, Pool};
 use crate::limits::sizing::Sizing;
 use crate::transport::budget::LongRequests;
 
-pub mod fetch_session;
+pub(crate) mod fetch_session;
 pub(crate) mod grants;
-pub mod queues;
-pub mod replica_rates;
+pub(crate) mod queues;
+pub(crate) mod replica_rates;
 pub(crate) mod shard_usage;
 pub mod share_session;
-pub mod usage;
+pub(crate) mod usage;
 
 /// The pools that all shards share.
 #[derive(Debug)]

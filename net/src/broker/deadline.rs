@@ -52,7 +52,7 @@ pub(crate) async fn in_time<E: NetEnv, T>(
 
 /// Why the controller gave no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoReply {
+pub(crate) enum NoReply {
     /// The client's timeout expired. The request may still take effect.
     #[error("the request timed out")]
     TimedOut,

@@ -25,7 +25,7 @@ use crate::broker::partitions::query::NotDeleted;
 use crate::broker::partitions::{Unavailable, read};
 
 /// The code for an unavailable partition.
-pub fn of_unavailable(error: &Unavailable) -> ErrorCode {
+pub(crate) fn of_unavailable(error: &Unavailable) -> ErrorCode {
     match error {
         Unavailable::Unknown => ErrorCode::UnknownTopicOrPartition,
         Unavailable::NotLeader | Unavailable::Stopping => ErrorCode::NotLeaderOrFollower,
@@ -34,7 +34,7 @@ pub fn of_unavailable(error: &Unavailable) -> ErrorCode {
 }
 
 /// The code for an invalid batch (Kafka's `LogValidator`, `UnifiedLog.analyzeAndValidateRecords`).
-pub fn of_batch(error: &BatchError) -> ErrorCode {
+pub(crate) fn of_batch(error: &BatchError) -> ErrorCode {
     match error {
         BatchError::Length(_) | BatchError::UnknownMagic(_) | BatchError::Crc { .. } => {
             ErrorCode::CorruptMessage
@@ -62,7 +62,7 @@ pub fn of_batch(error: &BatchError) -> ErrorCode {
 }
 
 /// The code for one partition of a Produce.
-pub fn of_produce(error: &Failure) -> ErrorCode {
+pub(crate) fn of_produce(error: &Failure) -> ErrorCode {
     match error {
         Failure::Unavailable(error) => of_unavailable(error),
         Failure::Batch(error) | Failure::Records(error, _) => of_batch(error),
@@ -78,7 +78,7 @@ pub fn of_produce(error: &Failure) -> ErrorCode {
 }
 
 /// The code for a batch that the partition refuses.
-pub fn of_refused(refused: &Refused) -> ErrorCode {
+pub(crate) fn of_refused(refused: &Refused) -> ErrorCode {
     match refused {
         Refused::NotLeader => ErrorCode::NotLeaderOrFollower,
         Refused::Replicas(_) => ErrorCode::NotEnoughReplicas,
@@ -103,7 +103,7 @@ fn of_append(error: &AppendError) -> ErrorCode {
 }
 
 /// The code for a leader epoch that is not the current one.
-pub fn of_epoch(error: &EpochMismatch) -> ErrorCode {
+pub(crate) fn of_epoch(error: &EpochMismatch) -> ErrorCode {
     match error {
         EpochMismatch::Fenced { .. } => ErrorCode::FencedLeaderEpoch,
         EpochMismatch::Unknown { .. } => ErrorCode::UnknownLeaderEpoch,
@@ -111,7 +111,7 @@ pub fn of_epoch(error: &EpochMismatch) -> ErrorCode {
 }
 
 /// The code for a log that cannot be read.
-pub fn of_read(error: &ReadError) -> ErrorCode {
+pub(crate) fn of_read(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         ReadError::Damaged { .. } | ReadError::Device(_) => ErrorCode::KafkaStorageError,
@@ -120,7 +120,7 @@ pub fn of_read(error: &ReadError) -> ErrorCode {
 }
 
 /// The code for one partition of a Fetch.
-pub fn of_fetch(error: &read::Fault) -> ErrorCode {
+pub(crate) fn of_fetch(error: &read::Fault) -> ErrorCode {
     match error {
         read::Fault::Unavailable(error) => of_unavailable(error),
         read::Fault::Epoch(error) => of_epoch(error),
@@ -130,7 +130,7 @@ pub fn of_fetch(error: &read::Fault) -> ErrorCode {
 }
 
 /// The code for a failed deletion of records.
-pub fn of_not_deleted(error: &NotDeleted) -> ErrorCode {
+pub(crate) fn of_not_deleted(error: &NotDeleted) -> ErrorCode {
     match error {
         NotDeleted::Unavailable(error) => of_unavailable(error),
         NotDeleted::Log(DeleteError::OutOfRange { .. }) => ErrorCode::OffsetOutOfRange,
@@ -139,7 +139,7 @@ pub fn of_not_deleted(error: &NotDeleted) -> ErrorCode {
 }
 
 /// The code for a controller that did not reply.
-pub fn of_no_reply(why: NoReply) -> ErrorCode {
+pub(crate) fn of_no_reply(why: NoReply) -> ErrorCode {
     match why {
         NoReply::TimedOut => ErrorCode::RequestTimedOut,
         // Clients look for the controller again, and find it when it is back.
@@ -149,7 +149,7 @@ pub fn of_no_reply(why: NoReply) -> ErrorCode {
 }
 
 /// The code for a refusal by the controller.
-pub fn of_refusal(why: RefusalKind) -> ErrorCode {
+pub(crate) fn of_refusal(why: RefusalKind) -> ErrorCode {
     match why {
         RefusalKind::TopicExists => ErrorCode::TopicAlreadyExists,
         RefusalKind::UnknownTopic => ErrorCode::UnknownTopicOrPartition,
@@ -188,7 +188,7 @@ pub fn of_refusal(why: RefusalKind) -> ErrorCode {
 }
 
 /// The code for a request that a group refused.
-pub fn of_group(fault: GroupFault) -> ErrorCode {
+pub(crate) fn of_group(fault: GroupFault) -> ErrorCode {
     match fault {
         GroupFault::InvalidGroupId => ErrorCode::InvalidGroupId,
         GroupFault::InvalidRequest => ErrorCode::InvalidRequest,
@@ -214,7 +214,7 @@ pub fn of_group(fault: GroupFault) -> ErrorCode {
 }
 
 /// The code for a request that the transaction coordinator refused.
-pub fn of_transaction(fault: Fault) -> ErrorCode {
+pub(crate) fn of_transaction(fault: Fault) -> ErrorCode {
     match fault {
         Fault::InvalidRequest => ErrorCode::InvalidRequest,
         Fault::InvalidTransactionTimeout => ErrorCode::InvalidTransactionTimeout,
@@ -230,7 +230,7 @@ pub fn of_transaction(fault: Fault) -> ErrorCode {
 }
 
 /// The code for a member's request that a consumer group refused.
-pub fn of_consumer(fault: &consumer::Fault) -> ErrorCode {
+pub(crate) fn of_consumer(fault: &consumer::Fault) -> ErrorCode {
     use consumer::Fault;
     match fault {
         Fault::InvalidRequest(_) | Fault::TooManyTopics => ErrorCode::InvalidRequest,
@@ -256,7 +256,7 @@ pub fn of_consumer(fault: &consumer::Fault) -> ErrorCode {
 }
 
 /// The code for a batch or marker that does not follow its producer's earlier writes.
-pub fn of_producer(error: &ProducerError) -> ErrorCode {
+pub(crate) fn of_producer(error: &ProducerError) -> ErrorCode {
     match error {
         ProducerError::OldEpoch { .. } => ErrorCode::InvalidProducerEpoch,
         ProducerError::OutOfOrder { .. } => ErrorCode::OutOfOrderSequenceNumber,
@@ -267,7 +267,7 @@ pub fn of_producer(error: &ProducerError) -> ErrorCode {
 }
 
 /// The code for an operation that the authorizer denies.
-pub fn of_denial(resource: Resource<'_>) -> ErrorCode {
+pub(crate) fn of_denial(resource: Resource<'_>) -> ErrorCode {
     match resource {
         Resource::Topic(_) => ErrorCode::TopicAuthorizationFailed,
         Resource::Group(_) => ErrorCode::GroupAuthorizationFailed,
@@ -289,7 +289,7 @@ pub(crate) fn of_fetch_session(error: &SessionError) -> ErrorCode {
 }
 
 /// The code for a refused change of the quorum's voters.
-pub fn of_quorum_change(error: &ChangeError) -> ErrorCode {
+pub(crate) fn of_quorum_change(error: &ChangeError) -> ErrorCode {
     match error {
         ChangeError::Propose(quorum::ProposeError::NotLeader { .. }) => ErrorCode::NotController,
         ChangeError::Propose(_) | ChangeError::Slow(_) | ChangeError::Busy(_) => {
@@ -333,7 +333,7 @@ pub(crate) fn of_hosted(error: &RequestError) -> ErrorCode {
 
 /// The code for a topic that Metadata could not create. It is fatal if only another name would help.
 /// Otherwise it is retriable, the only kind that Kafka returns here.
-pub fn of_auto_creation(why: RefusalKind) -> ErrorCode {
+pub(crate) fn of_auto_creation(why: RefusalKind) -> ErrorCode {
     match of_refusal(why) {
         ErrorCode::InvalidTopic => ErrorCode::InvalidTopic,
         // Another client was faster.
@@ -343,7 +343,7 @@ pub fn of_auto_creation(why: RefusalKind) -> ErrorCode {
 }
 
 /// The code for a name that no topic has.
-pub fn of_absence(name: &str) -> ErrorCode {
+pub(crate) fn of_absence(name: &str) -> ErrorCode {
     of_refusal(if check_topic_name(name).is_ok() {
         RefusalKind::UnknownTopic
     } else {
@@ -352,7 +352,7 @@ pub fn of_absence(name: &str) -> ErrorCode {
 }
 
 /// The code for a replica that cannot move to another log directory.
-pub fn of_move(error: &Unavailable) -> ErrorCode {
+pub(crate) fn of_move(error: &Unavailable) -> ErrorCode {
     match error {
         Unavailable::NotLeader => ErrorCode::ReplicaNotAvailable,
         error => of_unavailable(error),
@@ -361,7 +361,7 @@ pub fn of_move(error: &Unavailable) -> ErrorCode {
 
 /// The code for a refused OffsetCommit. A client from before KIP-848 (`is_old`) does not expect
 /// GROUP_ID_NOT_FOUND.
-pub fn of_offset_commit(fault: GroupFault, is_old: bool) -> ErrorCode {
+pub(crate) fn of_offset_commit(fault: GroupFault, is_old: bool) -> ErrorCode {
     match fault {
         GroupFault::GroupIdNotFound if is_old => ErrorCode::IllegalGeneration,
         fault => of_group(fault),
@@ -372,7 +372,7 @@ pub fn of_offset_commit(fault: GroupFault, is_old: bool) -> ErrorCode {
 ///
 /// Clients understand `OFFSET_NOT_AVAILABLE` from version 5 on. Older ones get an error that makes
 /// them look up the leader again, so they retry as well.
-pub fn of_list_offsets(fault: &read::Fault, version: i16) -> ErrorCode {
+pub(crate) fn of_list_offsets(fault: &read::Fault, version: i16) -> ErrorCode {
     match of_fetch(fault) {
         ErrorCode::OffsetNotAvailable if version < 5 => ErrorCode::LeaderNotAvailable,
         error_code => error_code,
@@ -380,7 +380,7 @@ pub fn of_list_offsets(fault: &read::Fault, version: i16) -> ErrorCode {
 }
 
 /// The code for a refusal by the transaction coordinator, in a version that may not know PRODUCER_FENCED.
-pub fn of_transaction_in(fault: Fault, version: i16, fenced_version_min: i16) -> ErrorCode {
+pub(crate) fn of_transaction_in(fault: Fault, version: i16, fenced_version_min: i16) -> ErrorCode {
     match of_transaction(fault) {
         ErrorCode::ProducerFenced if version < fenced_version_min => {
             ErrorCode::InvalidProducerEpoch

@@ -28,7 +28,7 @@ const CALLS_MAX: u64 = 128;
 type Idle<E> = Vec<(Link<E>, Instant)>;
 
 /// The idle connections of one shard to other brokers.
-pub struct Peers<E: NetEnv> {
+pub(crate) struct Peers<E: NetEnv> {
     idle: RefCell<BTreeMap<BrokerId, Idle<E>>>,
     calls: RefCell<BTreeMap<BrokerId, Semaphore>>,
 }
@@ -43,7 +43,7 @@ impl<E: NetEnv> Peers<E> {
     /// Sends a request to the inter-broker listener of `to`, and waits for at most `within` each for
     /// its turn, a connection and the response. Also
     /// returns [`LinkError::Closed`] if the broker is not known to be up.
-    pub async fn call<'q, R: Request<'q>>(
+    pub(crate) async fn call<'q, R: Request<'q>>(
         &self,
         cx: &ShardContext<E>,
         to: BrokerId,
@@ -69,7 +69,7 @@ impl<E: NetEnv> Peers<E> {
     }
 
     /// Closes the connections that a past burst has left.
-    pub fn close_idle(&self, now: Instant) {
+    pub(crate) fn close_idle(&self, now: Instant) {
         for links in self.idle.borrow_mut().values_mut() {
             let old = links.partition_point(|(_, used)| now.since(*used) > IDLE_MAX);
             links.drain(..old.min(links.len().saturating_sub(KEPT_MAX)));

@@ -57,7 +57,7 @@ impl Load {
 
 impl Placement {
     /// The table for so many shards. It takes time in the square of their number, so they all get the same one.
-    pub fn shared(shards: usize) -> Arc<Placement> {
+    pub(crate) fn shared(shards: usize) -> Arc<Placement> {
         static TABLES: Mutex<BTreeMap<usize, Arc<Placement>>> = Mutex::new(BTreeMap::new());
         let mut tables = TABLES.lock().unwrap_or_else(PoisonError::into_inner);
         tables.entry(shards).or_insert_with(|| Arc::new(Placement::new(shards))).clone()
@@ -92,7 +92,7 @@ impl Placement {
     }
 
     /// The shard that owns a partition.
-    pub fn owner(&self, of: TopicPartition) -> usize {
+    pub(crate) fn owner(&self, of: TopicPartition) -> usize {
         if self.shards == 1 {
             return 0;
         }

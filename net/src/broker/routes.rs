@@ -68,7 +68,7 @@ pub(crate) struct Routes {
 
 impl Routes {
     /// The routes of a broker with `count` shards.
-    pub fn new(count: usize, is_fixed: bool) -> Routes {
+    pub(crate) fn new(count: usize, is_fixed: bool) -> Routes {
         let (owners, version, hold, holds, leases) = Default::default();
         let fixed = is_fixed.then(|| Placement::shared(count));
         let (width, sweep_len) =
@@ -76,20 +76,20 @@ impl Routes {
         Routes { fixed, owners, width, version, hold, holds, leases, sweep_len }
     }
 
-    pub fn is_fixed(&self) -> bool {
+    pub(crate) fn is_fixed(&self) -> bool {
         self.fixed.is_some()
     }
 
-    pub fn width(&self) -> usize {
+    pub(crate) fn width(&self) -> usize {
         self.width.get()
     }
 
-    pub fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.version.get()
     }
 
     #[inline]
-    pub fn owner(&self, id: TopicPartition) -> usize {
+    pub(crate) fn owner(&self, id: TopicPartition) -> usize {
         if let Some(placement) = &self.fixed {
             return placement.owner(id);
         }
@@ -102,7 +102,11 @@ impl Routes {
     /// Work that has a lease must not take another of the same kind for the same partition: a move would wait for it
     /// until it gives up.
     #[inline]
-    pub async fn lease(&self, how: Use, ids: impl IntoIterator<Item = TopicPartition>) -> Lease {
+    pub(crate) async fn lease(
+        &self,
+        how: Use,
+        ids: impl IntoIterator<Item = TopicPartition>,
+    ) -> Lease {
         if self.is_fixed() {
             return Lease::default();
         }
@@ -115,7 +119,7 @@ impl Routes {
     }
 
     /// A lease of partitions of the shard `here`, unless one is held or has left.
-    pub fn try_lease(
+    pub(crate) fn try_lease(
         &self,
         (how, here): (Use, usize),
         ids: impl IntoIterator<Item = TopicPartition>,
@@ -130,7 +134,7 @@ impl Routes {
 
     /// A lease for work that a partition's own shard begins, whether it is held or not. That shard looks at its
     /// leases once more before it lets a partition go.
-    pub fn pin(&self, id: TopicPartition) -> Lease {
+    pub(crate) fn pin(&self, id: TopicPartition) -> Lease {
         match self.is_fixed() {
             true => Lease::default(),
             false => self.grant(Leased { how: Use::Write, ids: SmallVec::from_slice(&[id]) }),
@@ -154,18 +158,18 @@ impl Routes {
     }
 
     /// Makes work up to the kind `last` wait for these partitions, and for no others.
-    pub fn hold(&self, last: Use, ids: Arc<BTreeSet<TopicPartition>>) {
+    pub(crate) fn hold(&self, last: Use, ids: Arc<BTreeSet<TopicPartition>>) {
         self.hold.replace(Some((last, ids)));
         self.holds.raise(self.holds.value() + 1);
     }
 
-    pub fn release(&self) {
+    pub(crate) fn release(&self) {
         self.hold.take();
         self.holds.raise(self.holds.value() + 1);
     }
 
     /// The held partitions that still have a lease from this shard, for work that is held.
-    pub fn leased(&self) -> BTreeSet<TopicPartition> {
+    pub(crate) fn leased(&self) -> BTreeSet<TopicPartition> {
         let Some((last, held)) = &*self.hold.borrow() else { return BTreeSet::new() };
         let mut leased = BTreeSet::new();
         for lease in self.leases.borrow().iter().filter_map(Weak::upgrade) {
@@ -175,13 +179,13 @@ impl Routes {
     }
 
     /// A number that stays the same for as long as each partition is on its shard. `None`: some may be between two.
-    pub fn stillness(&self) -> Option<u64> {
+    pub(crate) fn stillness(&self) -> Option<u64> {
         let is_moving = self.hold.borrow().as_ref().is_some_and(|(last, _)| *last == Use::Read);
         (!is_moving).then(|| self.holds.value())
     }
 
     /// Repeats a question to all shards until no partition has moved meanwhile. So it misses none.
-    pub async fn while_still<T>(&self, ask: impl AsyncFn() -> T) -> T {
+    pub(crate) async fn while_still<T>(&self, ask: impl AsyncFn() -> T) -> T {
         loop {
             let Some(before) = self.stillness() else {
                 let _ = self.holds.reach(self.holds.value() + 1).await;
@@ -194,13 +198,13 @@ impl Routes {
         }
     }
 
-    pub fn set_width(&self, width: usize) {
+    pub(crate) fn set_width(&self, width: usize) {
         assert!(!self.is_fixed() && width > 0, "only a placement that moves has another width");
         self.version.update(|version| version + u64::from(self.width.replace(width) != width));
     }
 
     /// Records new owners.
-    pub fn assign(&self, transfers: impl IntoIterator<Item = Transfer>) {
+    pub(crate) fn assign(&self, transfers: impl IntoIterator<Item = Transfer>) {
         assert!(!self.is_fixed(), "only a placement that moves has other owners");
         let mut owners = self.owners.borrow_mut();
         for Transfer { id, to, .. } in transfers {
@@ -212,7 +216,7 @@ impl Routes {
     }
 
     /// Forgets a topic of which no shard has anything left.
-    pub fn forget(&self, topic: TopicId) {
+    pub(crate) fn forget(&self, topic: TopicId) {
         self.owners.borrow_mut().remove(&topic);
     }
 }

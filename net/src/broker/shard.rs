@@ -36,9 +36,9 @@ use crate::transport::inbox::Spare;
 pub(crate) mod audit;
 pub(crate) mod background;
 mod bad_objects;
-pub mod calls;
+pub(crate) mod calls;
 pub(crate) mod decide;
-pub mod forwarded;
+pub(crate) mod forwarded;
 pub(crate) mod handover;
 mod image;
 pub mod isr;
@@ -50,7 +50,7 @@ pub(crate) mod scrubber;
 mod start;
 pub(crate) mod steady;
 pub mod strays;
-pub mod survey;
+pub(crate) mod survey;
 mod width;
 
 /// A shard. Cloning shares it; it never leaves its thread.

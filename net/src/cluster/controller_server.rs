@@ -103,26 +103,14 @@ struct Caller {
     has_closed: Cell<bool>,
 }
 
-/// Accepts other nodes until `stopping` is raised to 1, then waits for pending responses.
-pub async fn serve<E: NetEnv>(
-    env: E,
-    options: Arc<Options>,
-    listener: E::Listener,
-    metadata: Metadata<E>,
-    stopping: Watch,
-) {
-    let listeners = vec![(first_name(&options), listener)];
-    serve_all(env, options, listeners, metadata, stopping).await;
-}
-
 /// The name of the node's first controller listener.
 pub(crate) fn first_name(options: &Options) -> String {
     let listener = options.broker.cluster.as_ref().and_then(|cluster| cluster.control.as_ref());
     listener.expect("a controller has a listener").name.clone()
 }
 
-/// The same as [`serve`] for several listeners, each with its name.
-pub(crate) async fn serve_all<E: NetEnv>(
+/// Accepts other nodes on named listeners until `stopping` is raised to 1, then waits for pending responses.
+pub(crate) async fn serve<E: NetEnv>(
     env: E,
     options: Arc<Options>,
     listeners: Vec<(String, E::Listener)>,
@@ -484,7 +472,11 @@ impl<E: NetEnv> Server<E> {
 type Idle<E> = RefCell<BTreeMap<String, Vec<Link<E>>>>;
 
 /// Delivers the quorum's messages until it has ended. Messages do not wait for each other.
-pub async fn deliver_all<E: NetEnv>(env: E, connector: Arc<Connector>, metadata: Metadata<E>) {
+pub(crate) async fn deliver_all<E: NetEnv>(
+    env: E,
+    connector: Arc<Connector>,
+    metadata: Metadata<E>,
+) {
     let idle: Rc<Idle<E>> = Rc::default();
     let told: Rc<RefCell<BTreeMap<_, Instant>>> = Rc::default();
     let outbox = metadata.outbox();

@@ -63,7 +63,7 @@ enum Lifeline {
 
 impl<E: NetEnv> Deaths<E> {
     /// Begins to follow the brokers, until the metadata is closed.
-    pub fn begin(env: &E, metadata: &Metadata<E>, options: &Options) -> Rc<Deaths<E>> {
+    pub(super) fn begin(env: &E, metadata: &Metadata<E>, options: &Options) -> Rc<Deaths<E>> {
         let deaths = Rc::new(Deaths {
             env: env.clone(),
             metadata: metadata.clone(),
@@ -77,12 +77,12 @@ impl<E: NetEnv> Deaths<E> {
     }
 
     /// A node has named a connection as its lifeline.
-    pub fn on_lifeline(&self, node: BrokerId, connection: u64) {
+    pub(super) fn on_lifeline(&self, node: BrokerId, connection: u64) {
         self.lifelines.borrow_mut().insert(node, Lifeline::Open(connection));
     }
 
     /// A broker's heartbeat has arrived.
-    pub fn on_heartbeat(&self, broker: BrokerId) {
+    pub(super) fn on_heartbeat(&self, broker: BrokerId) {
         let mut lifelines = self.lifelines.borrow_mut();
         if matches!(lifelines.get(&broker), Some(Lifeline::Closed(_))) {
             lifelines.remove(&broker);
@@ -90,7 +90,7 @@ impl<E: NetEnv> Deaths<E> {
     }
 
     /// A lifeline has ended: by the node's own close, or in any other way.
-    pub fn on_ended(self: &Rc<Self>, node: BrokerId, connection: u64, is_closed: bool) {
+    pub(super) fn on_ended(self: &Rc<Self>, node: BrokerId, connection: u64, is_closed: bool) {
         if self.lifelines.borrow().get(&node) != Some(&Lifeline::Open(connection)) {
             return;
         }

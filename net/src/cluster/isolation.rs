@@ -57,12 +57,12 @@ enum Peer {
 }
 
 impl Contact {
-    pub fn new(now: Instant) -> Contact {
+    pub(super) fn new(now: Instant) -> Contact {
         Contact { at: Cell::new(now), pending: Cell::new(None) }
     }
 
     /// A heartbeat has been answered with this metadata offset.
-    pub fn on_answer<E: NetEnv>(&self, shard: &Shard<E>, offset: Offset) {
+    pub(super) fn on_answer<E: NetEnv>(&self, shard: &Shard<E>, offset: Offset) {
         self.last(shard);
         self.pending.update(|known| known.or(Some((offset, shard.env().now()))));
     }

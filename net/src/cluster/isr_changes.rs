@@ -33,7 +33,7 @@ pub(super) struct IsrChanges {
 
 impl IsrChanges {
     /// Has `send` ask the controller for these changes and for others. Returns the answer about these.
-    pub async fn propose<E: Env>(
+    pub(super) async fn propose<E: Env>(
         self: &Rc<Self>,
         env: &E,
         session: (BrokerId, BrokerEpoch),

@@ -37,7 +37,7 @@ const LEAVE_MAX: Duration = Duration::from_secs(20);
 const HEARTBEATS_MAX: usize = 16;
 
 /// A registered broker. Cloning shares it.
-pub struct Lifecycle<E: NetEnv>(Rc<Inner<E>>);
+pub(crate) struct Lifecycle<E: NetEnv>(Rc<Inner<E>>);
 
 impl<E: NetEnv> Clone for Lifecycle<E> {
     fn clone(&self) -> Self {
@@ -70,7 +70,7 @@ struct Inner<E: NetEnv> {
 impl<E: NetEnv> Lifecycle<E> {
     /// Registers this broker, and retries while no controller is reachable. Returns the offset at
     /// which images show the registration.
-    pub async fn register(
+    pub(crate) async fn register(
         shard: &Shard<E>,
         access: &ControllerAccess<E>,
     ) -> Result<(Lifecycle<E>, Offset), StartError> {
@@ -194,24 +194,19 @@ impl<E: NetEnv> Lifecycle<E> {
         }
     }
 
-    /// This broker's present uptime session.
-    pub fn epoch(&self) -> BrokerEpoch {
-        self.0.epoch.get()
-    }
-
     /// Sends one heartbeat and waits for the response. The heartbeat says that this broker has seen
     /// its registration, so it may lead from now on.
-    pub async fn first_heartbeat(&self) {
+    pub(crate) async fn first_heartbeat(&self) {
         self.beat_reply().await;
     }
 
     /// Waits until the controller counts on this broker: it has been unfenced once.
-    pub async fn active(&self) {
+    pub(crate) async fn active(&self) {
         let _ = self.0.active.reach(1).await;
     }
 
     /// Sends heartbeats at a fixed rate until the shard has stopped.
-    pub fn begin(&self) {
+    pub(crate) fn begin(&self) {
         let (membership, shard) = (self.clone(), &self.0.shard);
         let Some(every) = shard.options().quorum.as_ref().map(|quorum| quorum.heartbeat) else {
             return shard.env().spawn(Queue::Replication, async move { membership.stay().await });
@@ -353,13 +348,13 @@ impl<E: NetEnv> Lifecycle<E> {
     }
 
     /// Waits until another process has become this broker. Returns the controller's message.
-    pub async fn successor(&self) -> String {
+    pub(crate) async fn successor(&self) -> String {
         let _ = self.0.succeeded.reach(1).await;
         self.0.successor.borrow().clone()
     }
 
     /// Hands this broker's leaderships to others before it stops. Gives up after a while, or once no quorum is left.
-    pub async fn leave(&self) {
+    pub(crate) async fn leave(&self) {
         let inner = &self.0;
         if let Some(lifelines) = inner.lifelines.get() {
             inner.leaving.set(true);

@@ -55,7 +55,7 @@ pub(crate) fn voters_of<E: NetEnv>(own: &Metadata<E>) -> Voters {
 
 impl<E: NetEnv> Lifelines<E> {
     /// Holds a lifeline to each of the other `voters`, until `stopping`.
-    pub fn begin(
+    pub(crate) fn begin(
         env: &E,
         options: &Options,
         voters: impl Fn() -> Voters + 'static,

@@ -50,12 +50,12 @@ pub enum StartError {
 }
 
 /// Directory of the metadata.
-pub fn metadata_dir(data: &Path) -> PathBuf {
+pub(crate) fn metadata_dir(data: &Path) -> PathBuf {
     data.join("metadata")
 }
 
 /// This node's view of the cluster, and its way to the controller. Cloning shares it.
-pub struct ControllerAccess<E: NetEnv>(Rc<Inner<E>>);
+pub(crate) struct ControllerAccess<E: NetEnv>(Rc<Inner<E>>);
 
 impl<E: NetEnv> Clone for ControllerAccess<E> {
     fn clone(&self) -> Self {
@@ -80,7 +80,11 @@ struct Inner<E: NetEnv> {
 
 impl<E: NetEnv> ControllerAccess<E> {
     /// Opens this node's metadata and follows committed changes until `stopping`.
-    pub async fn open(env: &E, options: &Options, stopping: Watch) -> Result<Self, StartError> {
+    pub(crate) async fn open(
+        env: &E,
+        options: &Options,
+        stopping: Watch,
+    ) -> Result<Self, StartError> {
         let quorum = options.quorum.as_ref();
         let voter = match quorum {
             Some(quorum) if !quorum.votes => None,
@@ -122,7 +126,7 @@ impl<E: NetEnv> ControllerAccess<E> {
     }
 
     /// The controller in this process.
-    pub fn voter(&self) -> Option<&Metadata<E>> {
+    pub(crate) fn voter(&self) -> Option<&Metadata<E>> {
         self.0.voter.as_ref()
     }
 
@@ -135,7 +139,7 @@ impl<E: NetEnv> ControllerAccess<E> {
     }
 
     /// Sends a request to the controller, wherever it is. `None`: the outcome is unknown.
-    pub async fn request(&self, request: Request) -> Option<Answer<Reply>> {
+    pub(crate) async fn request(&self, request: Request) -> Option<Answer<Reply>> {
         self.request_with(request, None).await
     }
 
@@ -176,14 +180,14 @@ impl<E: NetEnv> ControllerAccess<E> {
     }
 
     /// The newest image.
-    pub fn image(&self) -> Arc<Image> {
+    pub(crate) fn image(&self) -> Arc<Image> {
         let seen = self.0.seen.borrow().clone();
         let own = self.0.voter.as_ref().map(Metadata::image);
         own.filter(|own| own.offset() >= seen.offset()).unwrap_or(seen)
     }
 
     /// Waits for an image that has reached `offset`.
-    pub async fn at_least(&self, offset: Offset) -> Result<Arc<Image>, Closed> {
+    pub(crate) async fn at_least(&self, offset: Offset) -> Result<Arc<Image>, Closed> {
         let told = self.0.seen_offset.reach(offset.value());
         match &self.0.voter {
             Some(metadata) => {
@@ -201,7 +205,7 @@ impl<E: NetEnv> ControllerAccess<E> {
     }
 
     /// Closes the metadata cleanly.
-    pub async fn close(&self) -> std::io::Result<()> {
+    pub(crate) async fn close(&self) -> std::io::Result<()> {
         self.0.seen_offset.close();
         match &self.0.voter {
             Some(metadata) => metadata.close().await,
@@ -324,7 +328,7 @@ async fn follow<E: NetEnv>(access: ControllerAccess<E>, stopping: Watch) {
 }
 
 /// Opens the metadata on shard 0, and lets the shards ask the controller.
-pub async fn start<E: NetEnv>(shard: &Shard<E>) -> Result<ControllerAccess<E>, StartError> {
+pub(crate) async fn start<E: NetEnv>(shard: &Shard<E>) -> Result<ControllerAccess<E>, StartError> {
     let stopping = shard.phase.stopping.clone();
     let access = ControllerAccess::open(shard.env(), shard.options(), stopping).await?;
     let control = {

@@ -19,7 +19,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 const VERSION: i16 = 4;
 
 /// Passes a request to this node's controller, if all controllers support it.
-pub async fn decide<E: NetEnv>(
+pub(crate) async fn decide<E: NetEnv>(
     env: &E,
     connector: &Connector,
     metadata: &Metadata<E>,

@@ -20,7 +20,7 @@ use crossbeam_queue::ArrayQueue;
 use super::{LaneReceive, LaneSend, Refused};
 
 /// Creates a lane of at most `len_max` values (at least 1). Both ends may go to any thread.
-pub fn lane<T: Send + 'static>(len_max: usize) -> (LaneTx<T>, LaneRx<T>) {
+pub(crate) fn lane<T: Send + 'static>(len_max: usize) -> (LaneTx<T>, LaneRx<T>) {
     let shared = Arc::new(Shared {
         ring: OnceLock::new(),
         len_max,

@@ -61,7 +61,7 @@ struct Lookup {
 
 impl Names {
     /// The addresses behind `host:port`.
-    pub async fn resolve(
+    pub(super) async fn resolve(
         self: &Arc<Self>,
         env: &impl Env,
         resolver: &impl Resolver,
@@ -89,7 +89,7 @@ impl Names {
     }
 
     /// Whether `host:port` no longer leads to `peer`, which it did when a connection was made.
-    pub fn is_outdated(
+    pub(super) fn is_outdated(
         self: &Arc<Self>,
         resolver: &impl Resolver,
         address: &str,
@@ -109,7 +109,7 @@ impl Names {
     }
 
     /// A lookup has ended.
-    pub fn on_answer(&self, host: &str, answer: io::Result<Vec<SocketAddr>>, now: Duration) {
+    pub(super) fn on_answer(&self, host: &str, answer: io::Result<Vec<SocketAddr>>, now: Duration) {
         let mut all = self.lock();
         let name = all.get_mut(host).expect("a name stays while its lookup runs");
         let lookup = name.running.take().expect("each lookup ends once");

@@ -112,12 +112,12 @@ impl<E: NetEnv> Host<E, Groups> {
 }
 
 /// Where a group is, as far as this broker knows; `None` while there is no topic.
-pub fn locate<E: NetEnv>(shard: &Shard<E>, group: &str) -> Option<Location> {
+pub(crate) fn locate<E: NetEnv>(shard: &Shard<E>, group: &str) -> Option<Location> {
     super::locate::<E, Groups>(shard, group)
 }
 
 /// Asks the machine of a group, on whichever shard of this broker it is.
-pub async fn ask<E: NetEnv>(
+pub(crate) async fn ask<E: NetEnv>(
     shard: &Shard<E>,
     tenant: Tenant,
     group: &str,
@@ -127,7 +127,7 @@ pub async fn ask<E: NetEnv>(
 }
 
 /// Asks the machine of one partition, on whichever shard of this broker it is.
-pub async fn ask_partition<E: NetEnv>(
+pub(crate) async fn ask_partition<E: NetEnv>(
     shard: &Shard<E>,
     tenant: Tenant,
     id: TopicPartition,
@@ -138,7 +138,7 @@ pub async fn ask_partition<E: NetEnv>(
 
 /// The transaction in which offsets are committed.
 #[derive(Clone, Debug)]
-pub struct InTransaction {
+pub(crate) struct InTransaction {
     /// The transactional id.
     pub transactional_id: String,
     /// The client.
@@ -150,7 +150,7 @@ pub struct InTransaction {
 }
 
 /// Commits offsets of a group as part of a transaction, on whichever shard the group is.
-pub async fn commit_in_transaction<E: NetEnv>(
+pub(crate) async fn commit_in_transaction<E: NetEnv>(
     shard: &Shard<E>,
     by: InTransaction,
     commit: CommitOffsets,

@@ -50,7 +50,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The version used between brokers: the first that carries the transaction version.
 const VERSION: i16 = 2;
 /// Transaction version from which each transaction has an epoch of its own (KIP-890).
-pub const BUMPS_VERSION: i8 = 2;
+pub(crate) const BUMPS_VERSION: i8 = 2;
 
 /// Partitions that have no marker yet, by topic and index.
 type Left = Vec<(Arc<str>, i32)>;
@@ -61,7 +61,7 @@ type Left = Vec<(Arc<str>, i32)>;
 /// harm: if the client keeps its epoch, the slower sender's marker could end the client's next
 /// transaction.
 #[derive(Default)]
-pub struct Sending(RefCell<BTreeSet<(LeaderEpoch, Decision)>>);
+pub(crate) struct Sending(RefCell<BTreeSet<(LeaderEpoch, Decision)>>);
 
 /// Sends a decision to all partitions of its transaction, then notifies the machine of `location`,
 /// which runs in leader epoch `epoch`. Ends with that epoch.
@@ -232,7 +232,7 @@ async fn write_there<E: NetEnv>(
 
 /// Writes markers to partitions that this broker leads, and waits until they are committed; in the
 /// order asked.
-pub async fn write<E: NetEnv>(
+pub(crate) async fn write<E: NetEnv>(
     shard: &Shard<E>,
     markers: Vec<(TopicPartition, Marker)>,
 ) -> Vec<ErrorCode> {

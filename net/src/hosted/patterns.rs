@@ -41,7 +41,7 @@ const NAME_BYTES: usize = 48;
 
 /// The state of a shard's searches.
 #[derive(Default)]
-pub struct Searches {
+pub(crate) struct Searches {
     /// The right to compare the names of topics.
     steps: Semaphore,
     /// The same for other names. One of 32 KB may take a second, and no join must wait for that.
@@ -77,7 +77,7 @@ impl Costs {
 }
 
 /// Finds the topics that match a client's expression. The caller has its place for `Work::Search`.
-pub async fn search<E: NetEnv>(shard: &Shard<E>, text: &str) -> Found {
+pub(crate) async fn search<E: NetEnv>(shard: &Shard<E>, text: &str) -> Found {
     timed_search(shard, text).await.0
 }
 
@@ -90,7 +90,7 @@ async fn timed_search<E: NetEnv>(shard: &Shard<E>, text: &str) -> (Found, Durati
 }
 
 /// The names that match an expression, or a message that says why it is invalid; and the time of the work.
-pub async fn among<E: NetEnv, N: Send + Sync + 'static>(
+pub(crate) async fn among<E: NetEnv, N: Send + Sync + 'static>(
     shard: &Shard<E>,
     steps: &Semaphore,
     text: &str,
@@ -121,7 +121,7 @@ pub async fn among<E: NetEnv, N: Send + Sync + 'static>(
 }
 
 /// Re-evaluates the expressions soon, but not too often, after topics or groups have appeared.
-pub fn look_soon<E: NetEnv>(shard: &Shard<E>) {
+pub(crate) fn look_soon<E: NetEnv>(shard: &Shard<E>) {
     if shard.groups().all().is_empty() || shard.searches().is_due.replace(true) {
         return;
     }

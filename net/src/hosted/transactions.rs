@@ -103,7 +103,7 @@ impl<E: NetEnv> Host<E, Transactions> {
 
 /// A partition leader's request to the coordinator, before it appends a transaction's first batch.
 #[derive(Clone, Debug)]
-pub struct Confirm {
+pub(crate) struct Confirm {
     /// The client. A coordinator on another broker sees only this broker.
     pub tenant: Tenant,
     /// The transactional id.
@@ -121,7 +121,10 @@ pub struct Confirm {
 
 /// Asks a transaction's coordinator, wherever it is. Returns the partitions that are not in the
 /// transaction, or an error.
-pub async fn confirm<E: NetEnv>(shard: &Shard<E>, ask: Confirm) -> Result<Missing, ErrorCode> {
+pub(crate) async fn confirm<E: NetEnv>(
+    shard: &Shard<E>,
+    ask: Confirm,
+) -> Result<Missing, ErrorCode> {
     let location = locate::<E, Transactions>(shard, &ask.transactional_id);
     let location = location.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let leader = location.leader.ok_or(ErrorCode::CoordinatorNotAvailable)?;

@@ -23,7 +23,7 @@ use crate::limits::Tenant;
 
 /// First version of Produce whose clients leave it to the leader to add partitions to transactions
 /// (`transaction.version` 2).
-pub const ADDING_VERSION_MIN: i16 = 12;
+pub(crate) const ADDING_VERSION_MIN: i16 = 12;
 /// First version of Produce that knows TRANSACTION_ABORTABLE.
 const ABORTABLE_VERSION_MIN: i16 = 11;
 
@@ -38,7 +38,7 @@ const LOOKS_IN_TURN_MAX: usize = 128;
 
 /// The facts that a partition leader needs about a transactional batch.
 #[derive(Clone, Copy, Debug)]
-pub struct Begin {
+pub(crate) struct Begin {
     /// The partition.
     pub id: TopicPartition,
     /// The producer, and the sequence with which its batch begins.
@@ -49,11 +49,11 @@ pub struct Begin {
 
 /// By partition: the right to begin a transaction there, or why it must not be begun. Partitions
 /// where it is open already are left out.
-pub type Verified = BTreeMap<TopicPartition, Result<Guard, ErrorCode>>;
+pub(crate) type Verified = BTreeMap<TopicPartition, Result<Guard, ErrorCode>>;
 
 /// Verifies the batches of a request with a transactional id. Errors in a batch itself are found
 /// when it is appended.
-pub async fn verify<'b, E: NetEnv>(
+pub(crate) async fn verify<'b, E: NetEnv>(
     shard: &Shard<E>,
     batches: impl Iterator<Item = (TopicPartition, &'b [u8])>,
     tenant: Tenant,

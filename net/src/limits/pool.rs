@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::weak_map::WeakMap;
 
 /// The reserve of a pool. It is small, because the machine must have room for it beside the capacity.
-pub const fn reserve_of(capacity: usize) -> usize {
+pub(crate) const fn reserve_of(capacity: usize) -> usize {
     capacity / 8
 }
 

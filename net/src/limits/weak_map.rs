@@ -27,11 +27,11 @@ impl<K: Ord, V> WeakMap<K, V> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn get(&self, key: &K) -> Option<Arc<V>> {
+    pub(crate) fn get(&self, key: &K) -> Option<Arc<V>> {
         self.lock().all.get(key)?.upgrade()
     }
 
-    pub fn or_insert_with(&self, key: K, new: impl FnOnce() -> V) -> Arc<V> {
+    pub(crate) fn or_insert_with(&self, key: K, new: impl FnOnce() -> V) -> Arc<V> {
         let mut entries = self.lock();
         if let Some(known) = entries.all.get(&key).and_then(Weak::upgrade) {
             return known;

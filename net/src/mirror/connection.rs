@@ -17,9 +17,9 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Why a question to the source has no answer, in words for the operator.
-pub type Problem = Arc<str>;
+pub(super) type Problem = Arc<str>;
 
-pub struct Connection<E: NetEnv> {
+pub(super) struct Connection<E: NetEnv> {
     link: Link<E>,
     pub address: String,
     /// The first and last version of each API.
@@ -27,13 +27,13 @@ pub struct Connection<E: NetEnv> {
 }
 
 /// A response with its version.
-pub struct Answer {
+pub(super) struct Answer {
     pub frame: ResponseFrame,
     version: i16,
 }
 
 impl Answer {
-    pub fn decode<'a, M: Message<'a>>(&'a self) -> Result<M, Problem> {
+    pub(super) fn decode<'a, M: Message<'a>>(&'a self) -> Result<M, Problem> {
         self.frame.decode(self.version).map_err(|error| format!("the source: {error}").into())
     }
 }
@@ -75,17 +75,17 @@ impl<E: NetEnv> Source<E> {
 
 impl<E: NetEnv> Connection<E> {
     /// Whether it is still open, and its login is not about to expire.
-    pub async fn is_usable(&self) -> bool {
+    pub(super) async fn is_usable(&self) -> bool {
         self.link.is_quiet().await
     }
 
     /// Whether its login is about to expire.
-    pub fn is_stale(&self) -> bool {
+    pub(super) fn is_stale(&self) -> bool {
         self.link.is_stale()
     }
 
     /// Sends a request in the highest common version within `min..=max`.
-    pub async fn call<'q, R: Request<'q>>(
+    pub(super) async fn call<'q, R: Request<'q>>(
         &mut self,
         request: &R,
         (min, max): (i16, i16),

@@ -23,12 +23,12 @@ const GAIN_WINDOW: Duration = Duration::from_secs(10);
 
 /// A partition's leader at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leader {
+pub(super) struct Leader {
     pub broker: i32,
     pub epoch: LeaderEpoch,
 }
 
-pub struct Entry<E: NetEnv> {
+pub(super) struct Entry<E: NetEnv> {
     pub id: TopicPartition,
     pub topic: Arc<str>,
     /// The id of the source's topic.
@@ -59,7 +59,7 @@ struct State {
 
 impl<E: NetEnv> Entry<E> {
     /// `progress` is that which it has made on another shard.
-    pub fn new(
+    pub(super) fn new(
         id: TopicPartition,
         topic: Arc<str>,
         source: TopicId,
@@ -71,7 +71,7 @@ impl<E: NetEnv> Entry<E> {
         Entry { id, topic, source, mirroring, leader, served, state }
     }
 
-    pub fn configure(&self, link: &Link, mirror: &Mirror) {
+    pub(super) fn configure(&self, link: &Link, mirror: &Mirror) {
         let accepts_gaps = link.accepts_gaps || mirror.accepts_gaps;
         let rules = Rules { keeps_deleted: link.keeps_deleted, accepts_gaps };
         let mut state = self.state.borrow_mut();
@@ -86,38 +86,38 @@ impl<E: NetEnv> Entry<E> {
         }
     }
 
-    pub fn stop(&self) {
+    pub(super) fn stop(&self) {
         self.state.borrow_mut().is_enabled = false;
     }
 
     /// Whether it may ask the source, and use the answers.
-    pub fn is_active(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         let state = self.state.borrow();
         let is_held = state.failure.is_some() || state.epoch_to_pass.is_some();
         state.is_enabled && !is_held && self.mirroring.is_current()
     }
 
-    pub fn leader(&self) -> Option<Leader> {
+    pub(super) fn leader(&self) -> Option<Leader> {
         self.leader.get()
     }
 
     /// The time from which its leader is to be looked up, if it needs one.
-    pub fn wants_leader_at(&self) -> Option<Instant> {
+    pub(super) fn wants_leader_at(&self) -> Option<Instant> {
         let wants = self.leader.get().is_none() && self.is_active();
         wants.then(|| self.state.borrow().retry_at.unwrap_or(Instant::ZERO))
     }
 
-    pub fn on_leader(&self, leader: Leader) {
+    pub(super) fn on_leader(&self, leader: Leader) {
         self.mirroring.on_leader(leader.epoch);
         self.leader.set(Some(leader));
     }
 
-    pub fn release(&self) {
+    pub(super) fn release(&self) {
         self.leader.set(None);
     }
 
     /// An error that may pass. The entry begins again with a new leader, after a pause.
-    pub fn back_off(&self, problem: Arc<str>, now: Instant) {
+    pub(super) fn back_off(&self, problem: Arc<str>, now: Instant) {
         self.release();
         let mut state = self.state.borrow_mut();
         let pause = RETRY_MIN.saturating_mul(1 << state.errors.min(16)).min(RETRY_MAX);
@@ -126,34 +126,34 @@ impl<E: NetEnv> Entry<E> {
         (state.lags, state.progress.gain, state.progress.problem) = (None, 0, Some(problem));
     }
 
-    pub fn on_failure(&self, failure: &Failure) {
+    pub(super) fn on_failure(&self, failure: &Failure) {
         self.fail(format!("partition {}: {failure}", self.id.partition));
     }
 
     /// An error that only an operator can end.
-    pub fn fail(&self, reason: String) {
+    pub(super) fn fail(&self, reason: String) {
         self.release();
         tracing::error!(topic = %self.topic, "a mirror has failed: {reason}");
         self.state.borrow_mut().failure = Some(reason);
     }
 
     /// The version of the mirror that has failed, and the reason.
-    pub fn failure(&self) -> Option<(i32, String)> {
+    pub(super) fn failure(&self) -> Option<(i32, String)> {
         let state = self.state.borrow();
         Some((state.version, state.failure.clone()?))
     }
 
     /// The entry waits for its successor, in a later generation than that of `epoch`.
-    pub fn raise_above(&self, epoch: LeaderEpoch) {
+    pub(super) fn raise_above(&self, epoch: LeaderEpoch) {
         self.release();
         self.state.borrow_mut().epoch_to_pass = Some(epoch);
     }
 
-    pub fn epoch_to_pass(&self) -> Option<LeaderEpoch> {
+    pub(super) fn epoch_to_pass(&self) -> Option<LeaderEpoch> {
         self.state.borrow().epoch_to_pass
     }
 
-    pub fn on_fetched(&self, fetched: &Fetched<'_>, now: Instant) {
+    pub(super) fn on_fetched(&self, fetched: &Fetched<'_>, now: Instant) {
         let mut state = self.state.borrow_mut();
         (state.errors, state.retry_at) = (0, None);
         let progress = Progress {
@@ -171,12 +171,12 @@ impl<E: NetEnv> Entry<E> {
     }
 
     /// Whether the source has told of records that the log lacks.
-    pub fn is_behind(&self) -> bool {
+    pub(super) fn is_behind(&self) -> bool {
         let end = self.mirroring.partition().log().end().to_wire();
         self.state.borrow().progress.source.is_some_and(|(_, source_end)| end < source_end)
     }
 
-    pub fn progress(&self) -> Progress {
+    pub(super) fn progress(&self) -> Progress {
         let (partition, state) = (self.mirroring.partition(), self.state.borrow());
         let open = partition.log().with_producers(|all| all.open_transactions().count());
         let refusal = || partition.admits(Acks::All).err().map(|it| it.to_string().into());

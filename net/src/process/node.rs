@@ -145,7 +145,7 @@ pub async fn run_shard<E: NetEnv>(
                 let stopping = shard.phase.released.clone();
                 env.spawn(
                     Queue::Replication,
-                    controller_server::serve_all(
+                    controller_server::serve(
                         env.clone(),
                         shard.options.clone(),
                         listeners,
@@ -442,7 +442,7 @@ pub(crate) async fn run_controller<E: NetEnv>(
     let own = metadata.clone();
     let voters = move || lifelines::voters_of(&own);
     Lifelines::begin(&env, &options, voters, stopping.clone());
-    let serving = controller_server::serve_all(
+    let serving = controller_server::serve(
         env.clone(),
         options.clone(),
         listeners,

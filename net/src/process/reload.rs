@@ -21,14 +21,18 @@ pub(super) struct ReloadSignal(SigSet);
 
 impl ReloadSignal {
     /// Blocks the signal for this thread and all that it will start.
-    pub fn block() -> io::Result<ReloadSignal> {
+    pub(super) fn block() -> io::Result<ReloadSignal> {
         let signals = SigSet::from(Signal::SIGHUP);
         signals.thread_block()?;
         Ok(ReloadSignal(signals))
     }
 
     /// Starts the thread that handles it.
-    pub fn handle(self, security: Arc<Security>, audit_file: Option<PathBuf>) -> io::Result<()> {
+    pub(super) fn handle(
+        self,
+        security: Arc<Security>,
+        audit_file: Option<PathBuf>,
+    ) -> io::Result<()> {
         // Now, because the link follows the file when a rotation renames it.
         let log_file = fs::read_link(STDERR).ok().filter(|path| path.is_file());
         let waiting = move || {

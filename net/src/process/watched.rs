@@ -24,7 +24,7 @@ pub(super) struct Watched {
 impl Watched {
     /// Probes the directories until `stopping`. The `voter` is told the state of its own. `fail` gets the place of a log
     /// directory whose device has failed, and the reason.
-    pub fn begin<E: NetEnv>(
+    pub(super) fn begin<E: NetEnv>(
         env: &E,
         options: &Arc<Options>,
         voter: Option<&Metadata<E>>,
@@ -60,7 +60,7 @@ impl Watched {
     }
 
     /// Waits until the directory of the metadata has failed, if it holds no partitions. Returns the reason.
-    pub async fn failure(&self) -> String {
+    pub(super) async fn failure(&self) -> String {
         let _ = self.failed.reach(1).await;
         self.why.borrow().clone()
     }

@@ -48,7 +48,7 @@ const RESCAN_EACH: Duration = Duration::from_millis(20);
 
 /// One follower's stream. A connection has only one: a follower that begins another stream, or has
 /// registered again, reconnects.
-pub struct Session<E: NetEnv> {
+pub(crate) struct Session<E: NetEnv> {
     stream: RefCell<Stream>,
     follower: BrokerId,
     broker_epoch: BrokerEpoch,
@@ -73,7 +73,7 @@ pub struct Session<E: NetEnv> {
 }
 
 /// A request that waits for its response.
-pub struct ReplicaRequest<E: NetEnv> {
+pub(crate) struct ReplicaRequest<E: NetEnv> {
     session: Rc<Session<E>>,
     correlation_id: i32,
     /// Number within the stream, or why it has none.
@@ -84,7 +84,7 @@ pub struct ReplicaRequest<E: NetEnv> {
 
 impl<E: NetEnv> Session<E> {
     /// The session of the follower that a first request names; `None` if it is not from a follower.
-    pub fn of(request: &FetchRequest<'_>, now: Instant) -> Option<Rc<Session<E>>> {
+    pub(crate) fn of(request: &FetchRequest<'_>, now: Instant) -> Option<Rc<Session<E>>> {
         let state = &request.replica_state;
         let (follower, broker_epoch) =
             (BrokerId(state.replica_id), BrokerEpoch(state.replica_epoch));
@@ -142,7 +142,7 @@ impl<E: NetEnv> Session<E> {
 }
 
 /// Takes a request in: its promises count from now on.
-pub async fn start<E: NetEnv>(
+pub(crate) async fn start<E: NetEnv>(
     shard: &Shard<E>,
     session: &Rc<Session<E>>,
     request: &FetchRequest<'_>,
@@ -227,7 +227,7 @@ async fn promise<E: NetEnv>(
 }
 
 /// Validates a follower's fetches against this shard's partitions.
-pub fn validate<E: NetEnv>(
+pub(crate) fn validate<E: NetEnv>(
     shard: &Shard<E>,
     fetches: &[ReplicaFetch],
 ) -> Vec<Result<LogMatch, FetchFault>> {
@@ -261,7 +261,7 @@ struct Part {
 
 impl<E: NetEnv> ReplicaRequest<E> {
     /// Waits until there is something to send, and builds the response.
-    pub async fn finish(self, shard: &Shard<E>) -> Outgoing {
+    pub(crate) async fn finish(self, shard: &Shard<E>) -> Outgoing {
         let seq = match self.seq {
             Ok(seq) => seq,
             Err(error_code) => {

@@ -41,7 +41,7 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.pieces.iter().map(Piece::size).sum()
     }
 }

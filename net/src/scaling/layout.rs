@@ -23,12 +23,12 @@ impl Default for Layout {
 }
 
 impl Layout {
-    pub fn even(width: usize) -> Layout {
+    pub(super) fn even(width: usize) -> Layout {
         Layout { width, spread: width, apart: BTreeMap::new() }
     }
 
     /// Gives the shard of each partition.
-    pub fn owners(&self) -> impl Fn(TopicPartition) -> usize {
+    pub(super) fn owners(&self) -> impl Fn(TopicPartition) -> usize {
         let placement = Placement::shared(self.spread);
         move |id| self.apart.get(&id).copied().unwrap_or_else(|| placement.owner(id))
     }

@@ -91,7 +91,7 @@ pub(super) struct Policy {
 
 impl Policy {
     /// The policy of a broker that starts with `count` shards and so many `replicas`.
-    pub fn new(count: usize, replicas: usize, now: Instant) -> Policy {
+    pub(super) fn new(count: usize, replicas: usize, now: Instant) -> Policy {
         let powers = std::iter::successors(Some(1), |width| Some(2 * width));
         let widths = Vec::from_iter(powers.take_while(|width| *width < count).chain([count]));
         let mut policy = Policy {
@@ -111,12 +111,12 @@ impl Policy {
         policy
     }
 
-    pub fn layout(&self) -> &Layout {
+    pub(super) fn layout(&self) -> &Layout {
         &self.layout
     }
 
     /// Takes the loads of the active shards since the last sample or step.
-    pub fn on_sample(
+    pub(super) fn on_sample(
         &mut self,
         now: Instant,
         shards: &[ShardLoad],

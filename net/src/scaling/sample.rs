@@ -28,7 +28,7 @@ pub(crate) struct Meter {
 
 impl Meter {
     /// Counts such a connection, once between two samples. `seen` is its memory for that. Returns a shard if it is to go there.
-    pub fn on_request(&self, seen: &mut u64) -> Option<usize> {
+    pub(crate) fn on_request(&self, seen: &mut u64) -> Option<usize> {
         if std::mem::replace(seen, self.number.get()) == self.number.get() {
             return None;
         }

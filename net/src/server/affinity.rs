@@ -76,7 +76,7 @@ fn majority(counts: &[usize]) -> Option<usize> {
 
 impl Affinity {
     /// The state of a connection that is new to a shard.
-    pub fn new<E: NetEnv>(shard: &Shard<E>, reason: Option<Reason>) -> Affinity {
+    pub(super) fn new<E: NetEnv>(shard: &Shard<E>, reason: Option<Reason>) -> Affinity {
         Affinity {
             rest: if reason == Some(Reason::Sample) { REST_REQUESTS } else { 0 },
             routed: shard.routes.version(),

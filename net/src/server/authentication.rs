@@ -30,11 +30,11 @@ use crate::env::NetEnv;
 use crate::transport::channel::Channel;
 
 /// Longest time that a connection may stay a stranger.
-pub const STRANGER_TIME_MAX: Duration = Duration::from_secs(10);
+pub(crate) const STRANGER_TIME_MAX: Duration = Duration::from_secs(10);
 /// Longest frame of a stranger, in bytes. It fits the first buffer of a connection.
-pub const STRANGER_FRAME_BYTES_MAX: usize = 16_000;
+pub(crate) const STRANGER_FRAME_BYTES_MAX: usize = 16_000;
 /// Longest frame of a login that is overwritten after its use, in bytes.
-pub const WIPED_FRAME_BYTES_MAX: usize = 1 << 20;
+pub(crate) const WIPED_FRAME_BYTES_MAX: usize = 1 << 20;
 /// Longest frame with a JWT or a Kerberos ticket on a controller's listener, in bytes. No budget counts
 /// the buffers there. Active Directory's longest ticket has 64 KiB.
 const CONTROLLER_TOKEN_BYTES_MAX: usize = 68 << 10;
@@ -69,7 +69,7 @@ enum State {
 }
 
 /// The result of a frame that was for the authentication itself, or that came too early or too late.
-pub enum Intercepted {
+pub(crate) enum Intercepted {
     /// The exchange goes on, or has succeeded.
     Respond(Encoded),
     /// The exchange has succeeded, and the client expects no response.
@@ -79,7 +79,7 @@ pub enum Intercepted {
 }
 
 /// The authentication of one connection.
-pub struct Authentication {
+pub(crate) struct Authentication {
     acceptor: Arc<Acceptor>,
     client: Arc<Client>,
     state: State,
@@ -96,10 +96,15 @@ pub struct Authentication {
 
 impl Authentication {
     /// The state of a connection that the listener `name` has just accepted.
-    pub fn new(security: &Security, name: &str, role: Role, peer: SocketAddr) -> Authentication {
+    pub(crate) fn new(
+        security: &Security,
+        name: &str,
+        role: Role,
+        peer: SocketAddr,
+    ) -> Authentication {
         let acceptor = security.acceptor(name);
         let protocol = acceptor.protocol();
-        let listener = Listener { name: name.to_owned(), protocol, role };
+        let listener = Listener { name: name.to_owned(), role };
         let state = match (protocol.has_tls(), protocol.has_sasl()) {
             (true, _) => State::Tls,
             (false, true) => State::Start,
@@ -119,32 +124,32 @@ impl Authentication {
     }
 
     /// The client, with the principal that is proved so far.
-    pub fn client(&self) -> &Arc<Client> {
+    pub(crate) fn client(&self) -> &Arc<Client> {
         &self.client
     }
 
     /// Gives a connection to the inter-broker listener the role of any client.
-    pub fn demote(&mut self) {
+    pub(crate) fn demote(&mut self) {
         Arc::make_mut(&mut self.client).listener.role = Role::Client;
     }
 
     /// The end of the session, if it has one.
-    pub fn expires_at(&self) -> Option<Instant> {
+    pub(crate) fn expires_at(&self) -> Option<Instant> {
         self.expires_at
     }
 
     /// Whether the client has never completed its authentication.
-    pub fn is_stranger(&self) -> bool {
+    pub(crate) fn is_stranger(&self) -> bool {
         self.stranger_frames.is_some()
     }
 
     /// Whether the next frame is a SASL token without a header.
-    pub fn expects_bare_token(&self) -> bool {
+    pub(crate) fn expects_bare_token(&self) -> bool {
         matches!(self.state, State::Exchange { is_bare: true, .. })
     }
 
     /// The longest frame that the client may send next, in bytes, where others may send `usual`.
-    pub fn frame_bytes_max(&self, usual: usize) -> usize {
+    pub(crate) fn frame_bytes_max(&self, usual: usize) -> usize {
         match &self.state {
             State::Done => usual,
             State::Exchange { server, .. } if server.expects_long_token() => {
@@ -159,7 +164,7 @@ impl Authentication {
     }
 
     /// Runs the TLS handshake, if the listener has one and it is still to do.
-    pub async fn handshake<E: NetEnv>(
+    pub(crate) async fn handshake<E: NetEnv>(
         &mut self,
         env: &E,
         channel: &Channel<E>,
@@ -210,7 +215,7 @@ impl Authentication {
     }
 
     /// Whether the frame is an ordinary request of a client that has logged in.
-    pub fn passes(&self, frame: &[u8], now: Instant) -> bool {
+    pub(crate) fn passes(&self, frame: &[u8], now: Instant) -> bool {
         matches!(self.state, State::Done)
             && !matches!(key_of(frame), SaslHandshakeRequest::KEY | SaslAuthenticateRequest::KEY)
             && self.expires_at.is_none_or(|at| now <= at)
@@ -220,7 +225,7 @@ impl Authentication {
     ///
     /// A token's signature may take a millisecond to check. A host's logins take turns, so that
     /// thousands of them stand before no other work of the shard.
-    pub async fn intercept<E: NetEnv>(
+    pub(crate) async fn intercept<E: NetEnv>(
         &mut self,
         env: &E,
         handshakes: &Handshakes,

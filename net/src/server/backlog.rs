@@ -12,16 +12,16 @@ pub(super) struct Backlog<T> {
 }
 
 impl<T> Backlog<T> {
-    pub fn new(len_max: usize) -> Backlog<T> {
+    pub(super) fn new(len_max: usize) -> Backlog<T> {
         Backlog { lines: VecDeque::new(), len: 0, len_max }
     }
 
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.len
     }
 
     /// Adds a connection. If that is one too many, returns the newest of the host that has most.
-    pub fn push(&mut self, host: IpAddr, new: T) -> Option<T> {
+    pub(super) fn push(&mut self, host: IpAddr, new: T) -> Option<T> {
         match self.lines.iter_mut().find(|(of, _)| *of == host) {
             Some((_, line)) => line.push_back(new),
             None => self.lines.push_back((host, [new].into())),
@@ -36,7 +36,7 @@ impl<T> Backlog<T> {
     }
 
     /// Takes the oldest connection of the next host that `has_room`.
-    pub fn pop(&mut self, has_room: impl Fn(IpAddr) -> bool) -> Option<T> {
+    pub(super) fn pop(&mut self, has_room: impl Fn(IpAddr) -> bool) -> Option<T> {
         let next = self.lines.iter().position(|(host, _)| has_room(*host))?;
         let (host, mut line) = self.lines.remove(next)?;
         let oldest = line.pop_front();

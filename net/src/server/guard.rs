@@ -108,7 +108,7 @@ pub(super) struct Times {
 }
 
 impl Times {
-    pub fn new(now: Instant) -> Times {
+    pub(super) fn new(now: Instant) -> Times {
         Times {
             opened: now,
             asked: Cell::new(now),
@@ -118,7 +118,7 @@ impl Times {
     }
 
     /// Notes that a whole request has arrived.
-    pub fn arrived(&self, now: Instant) {
+    pub(super) fn arrived(&self, now: Instant) {
         self.asked.set(now);
         self.active.set(now);
     }
@@ -135,7 +135,7 @@ pub(super) struct Transfer {
 
 impl Transfer {
     /// Notes progress, and whether the broker now waits for more of the same request or response.
-    pub fn step(&self, is_waiting: bool) {
+    pub(super) fn step(&self, is_waiting: bool) {
         self.is_waiting.set(is_waiting);
         self.still_since.set(None);
     }

@@ -100,7 +100,7 @@ pub(super) struct Started<E: NetEnv> {
 
 impl<E: NetEnv> Started<E> {
     /// Whether it is a Produce that waits for nothing.
-    pub fn is_ready(&self) -> bool {
+    pub(super) fn is_ready(&self) -> bool {
         matches!(&self.pending, Pending::Produce(produce, _) if produce.is_ready())
     }
 }

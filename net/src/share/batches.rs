@@ -30,7 +30,7 @@ pub(super) struct Density {
 
 impl Density {
     /// The bytes that probably hold so many records. The first batch may begin before them.
-    pub fn bytes_for(&self, records: u64) -> usize {
+    pub(super) fn bytes_for(&self, records: u64) -> usize {
         match self.record_bytes {
             0 => 64 << 10,
             bytes => bytes.saturating_mul(records as usize).saturating_add(self.batch_bytes),
@@ -130,14 +130,14 @@ impl Read {
     }
 
     /// Its sizes; `None` without batches.
-    pub fn density(&self) -> Option<Density> {
+    pub(super) fn density(&self) -> Option<Density> {
         let batch_bytes = self.positions.iter().map(|(_, bytes)| bytes.len()).max()?;
         let offsets: u64 = self.batches.iter().map(|it| it.offsets.end - it.offsets.start).sum();
         Some(Density { record_bytes: self.found.bytes.div_ceil(offsets as usize), batch_bytes })
     }
 
     /// The batches that have any of these ascending records, without a copy.
-    pub fn select(&self, acquired: &[Acquired]) -> Vec<Piece> {
+    pub(super) fn select(&self, acquired: &[Acquired]) -> Vec<Piece> {
         let mut acquired = acquired.iter().peekable();
         let mut kept: Vec<(usize, Range<usize>)> = Vec::new();
         for (Batch { offsets, .. }, (piece, bytes)) in self.batches.iter().zip(&self.positions) {
@@ -164,7 +164,7 @@ impl Read {
     }
 
     /// A copy of all its bytes.
-    pub fn to_bytes(&self) -> io::Result<Vec<u8>> {
+    pub(super) fn to_bytes(&self) -> io::Result<Vec<u8>> {
         let mut all = Vec::with_capacity(self.found.bytes);
         for piece in &self.found.pieces {
             match piece {

@@ -64,7 +64,7 @@ impl<E: NetEnv> Group<E> {
         Group { name, saves: SaveQueue::default(), settings: settings.into() }
     }
 
-    pub fn settings(&self, shard: &Shard<E>) -> Rc<Settings> {
+    pub(super) fn settings(&self, shard: &Shard<E>) -> Rc<Settings> {
         let (mut cached, image) = (self.settings.borrow_mut(), shard.metadata.image_offset.value());
         if cached.0 != image {
             *cached = (image, Rc::new(super::settings(shard, &self.name)));
@@ -195,19 +195,19 @@ fn begin<E: NetEnv>(
 
 impl<E: NetEnv> SharePartition<E> {
     /// Whether it has not ended, and its leader epoch has not either.
-    pub fn is_live(&self) -> bool {
+    pub(super) fn is_live(&self) -> bool {
         !self.changes.is_closed()
             && self.partition.is_leader()
             && self.partition.epoch() == self.leader_epoch
     }
 
     /// Reads the window, if it is open.
-    pub fn view<T>(&self, view: impl FnOnce(&Window) -> T) -> Option<T> {
+    pub(super) fn view<T>(&self, view: impl FnOnce(&Window) -> T) -> Option<T> {
         self.window.borrow().as_ref().map(view)
     }
 
     /// Changes the window, if it is open. Wakes its waiters, and has the change saved.
-    pub fn change<T>(
+    pub(super) fn change<T>(
         self: &Rc<Self>,
         shard: &Shard<E>,
         change: impl FnOnce(&mut Window) -> T,
@@ -227,20 +227,20 @@ impl<E: NetEnv> SharePartition<E> {
     }
 
     /// Drops the window. Unconfirmed acknowledgements fail, and the next fetch opens another.
-    pub fn end(&self) {
+    pub(super) fn end(&self) {
         self.window.take();
         self.changes.close();
         self.confirmed.close();
     }
 
     /// Ends it because it cannot be opened.
-    pub fn fail(&self, shard: &Shard<E>, code: ErrorCode) {
+    pub(super) fn fail(&self, shard: &Shard<E>, code: ErrorCode) {
         self.error.set(Some((code, shard.env().now().after(ERROR_HOLD))));
         self.end();
     }
 
     /// Sleeps, but not beyond its own end or the shard's. Returns whether it may go on.
-    pub async fn sleep_until(&self, shard: &Shard<E>, until: Instant) -> bool {
+    pub(super) async fn sleep_until(&self, shard: &Shard<E>, until: Instant) -> bool {
         let ends = [(self.changes.clone(), u64::MAX), (shard.phase.stopping.clone(), 1)];
         future::or(wait::any(&ends), shard.env().sleep_until(until)).await;
         self.is_live() && shard.phase.stopping.value() == 0

@@ -52,7 +52,7 @@ impl<E: NetEnv> Default for SaveQueue<E> {
 }
 
 impl<E: NetEnv> SaveQueue<E> {
-    pub fn push(shard: &Shard<E>, share: &Rc<SharePartition<E>>) {
+    pub(super) fn push(shard: &Shard<E>, share: &Rc<SharePartition<E>>) {
         let queue = &share.group.saves;
         if !share.is_queued.replace(true) {
             queue.waiting.borrow_mut().push_back(Rc::downgrade(share));

@@ -23,10 +23,10 @@ use crate::limits::Tenant;
 use crate::limits::pool::{Pool, Share, Units, reserve_of};
 
 /// A response of up to this many bytes never waits. The socket's buffer usually takes it at once.
-pub const SMALL_BYTES: usize = 64 << 10;
+pub(crate) const SMALL_BYTES: usize = 64 << 10;
 
 /// The memory that one shard holds for its connections, and its limit.
-pub struct Budget {
+pub(crate) struct Budget {
     pool: Pool<Tenant>,
     /// Raised by each [`Account::fetch_takes`] that fails.
     was_refused: Arc<AtomicBool>,
@@ -76,12 +76,12 @@ pub(crate) struct LongRequest {
 }
 
 impl LongRequests {
-    pub fn new(bytes_max: usize) -> LongRequests {
+    pub(crate) fn new(bytes_max: usize) -> LongRequests {
         LongRequests { bytes_max, held: Arc::default() }
     }
 
     /// Takes `bytes` if they fit. A request that is alone always does.
-    pub fn take(&self, bytes: usize) -> Option<LongRequest> {
+    pub(crate) fn take(&self, bytes: usize) -> Option<LongRequest> {
         let more = |held| (held == 0 || held + bytes <= self.bytes_max).then_some(held + bytes);
         self.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
         Some(LongRequest { bytes, held: self.held.clone() })
@@ -96,13 +96,13 @@ impl Drop for LongRequest {
 
 impl Budget {
     /// An empty budget of `bytes_max`.
-    pub fn new(bytes_max: usize) -> Budget {
+    pub(crate) fn new(bytes_max: usize) -> Budget {
         let (was_refused, looks, waiting) = Default::default();
         Budget { pool: Pool::new(bytes_max), was_refused, looks, waiting }
     }
 
     /// Creates the account of a new connection.
-    pub fn account(&self, tenant: Tenant) -> Arc<Account> {
+    pub(crate) fn account(&self, tenant: Tenant) -> Arc<Account> {
         Arc::new(Account {
             own: AtomicUsize::new(0),
             first: self.pool.share(tenant),
@@ -114,12 +114,12 @@ impl Budget {
     }
 
     /// From now on the account's bytes count for the user who has logged in.
-    pub fn log_in(&self, account: &Account, user: Tenant) {
+    pub(crate) fn log_in(&self, account: &Account, user: Tenant) {
         account.user.get_or_init(|| self.pool.share(user));
     }
 
     /// The limit, in bytes.
-    pub fn bytes_max(&self) -> usize {
+    pub(crate) fn bytes_max(&self) -> usize {
         self.pool.capacity()
     }
 
@@ -130,34 +130,34 @@ impl Budget {
     }
 
     /// Bytes that are held.
-    pub fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         self.pool.held()
     }
 
     /// Bytes that are still free.
-    pub fn left(&self) -> usize {
+    pub(crate) fn left(&self) -> usize {
         self.bytes_max().saturating_sub(self.held())
     }
 
     /// Whether one request may begin to exceed the limit. Requests that have arrived in that way must go first.
-    pub fn may_overdraw(&self) -> bool {
+    pub(crate) fn may_overdraw(&self) -> bool {
         self.held() <= self.bytes_max() + reserve_of(self.bytes_max())
     }
 
     /// Whether a task waits for memory, or a Fetch has got none since the last call.
-    pub fn take_shortage(&self) -> bool {
+    pub(crate) fn take_shortage(&self) -> bool {
         self.was_refused.swap(false, Ordering::Relaxed) || self.waiting.get() > 0
     }
 
     /// Waits for the next signal that memory may be free.
-    pub async fn change(&self) {
+    pub(crate) async fn change(&self) {
         let _waiting = Waiting::new(&self.waiting);
         // This watch is never closed.
         let _ = self.looks.reach(self.looks.value() + 1).await;
     }
 
     /// Makes the tasks that wait for memory check again.
-    pub fn look_again(&self) {
+    pub(crate) fn look_again(&self) {
         if self.waiting.get() > 0 {
             self.looks.raise(self.looks.value() + 1);
         }

@@ -16,7 +16,7 @@ use crate::limits::Tenant;
 use crate::transport::inbox::Inbox;
 
 /// Most bytes that a peer may send during the handshake. A chain of four RSA certificates has 8 KiB.
-pub const HANDSHAKE_BYTES_MAX: usize = 24 << 10;
+pub(crate) const HANDSHAKE_BYTES_MAX: usize = 24 << 10;
 /// Bytes of one read during the handshake. A silent peer holds little more.
 const HANDSHAKE_READ_BYTES: usize = 2 << 10;
 /// Bytes of a file that are read and encrypted in one step; also most bytes that are decrypted in one.
@@ -40,10 +40,10 @@ impl<F: AsRef<[Outgoing]> + 'static> Gathered for InMemory<F> {
 }
 
 /// The TLS state of one connection.
-pub type Tls = Box<rustls::Connection>;
+pub(crate) type Tls = Box<rustls::Connection>;
 
 /// A connection. One task may read while another one writes.
-pub struct Channel<E: NetEnv> {
+pub(crate) struct Channel<E: NetEnv> {
     /// The socket below. Only the channel reads and writes it.
     pub socket: E::Stream,
     tls: RefCell<Option<Tls>>,
@@ -51,18 +51,18 @@ pub struct Channel<E: NetEnv> {
 
 impl<E: NetEnv> Channel<E> {
     /// A channel that is plain until [`Channel::set_tls`].
-    pub fn new(socket: E::Stream) -> Channel<E> {
+    pub(crate) fn new(socket: E::Stream) -> Channel<E> {
         Channel { socket, tls: RefCell::new(None) }
     }
 
     /// Replaces the TLS state, and returns the old one.
-    pub fn set_tls(&self, tls: Option<Tls>) -> Option<Tls> {
+    pub(crate) fn set_tls(&self, tls: Option<Tls>) -> Option<Tls> {
         self.tls.replace(tls)
     }
 
     /// Runs a handshake to its end. Signatures take up to milliseconds, so a blocking thread computes
     /// them. Each such step first waits for a `permit`, and holds it.
-    pub async fn handshake(
+    pub(crate) async fn handshake(
         &self,
         env: &E,
         mut tls: Tls,
@@ -98,7 +98,7 @@ impl<E: NetEnv> Channel<E> {
     }
 
     /// Reads as [`Stream::read`] does. A read that is dropped loses nothing.
-    pub async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
+    pub(crate) async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
         let mut arrived = 0;
         loop {
             if let Some(read) = self.plaintext(into, arrived)? {
@@ -113,7 +113,7 @@ impl<E: NetEnv> Channel<E> {
     }
 
     /// The same into the room of an inbox, as [`Stream::receive`] does.
-    pub async fn receive(&self, inbox: &mut Inbox) -> io::Result<usize> {
+    pub(crate) async fn receive(&self, inbox: &mut Inbox) -> io::Result<usize> {
         let (buffer, start) = inbox.lend();
         let mut arrived = 0;
         loop {
@@ -141,7 +141,7 @@ impl<E: NetEnv> Channel<E> {
     }
 
     /// Writes all parts, in their order.
-    pub async fn write_all(&self, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
+    pub(crate) async fn write_all(&self, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
         if self.tls.borrow().is_none() {
             return self.socket.write_all(parts).await;
         }
@@ -185,7 +185,7 @@ impl<E: NetEnv> Channel<E> {
     }
 
     /// Writes frames from where their bytes lie.
-    pub async fn write_frames(&self, frames: &[Outgoing]) -> io::Result<()> {
+    pub(crate) async fn write_frames(&self, frames: &[Outgoing]) -> io::Result<()> {
         let runs_max = frames.iter().map(Outgoing::runs_max).sum();
         let mut parts = SmallVec::<[IoSlice<'_>; 8]>::with_capacity(runs_max);
         for frame in frames {

@@ -16,7 +16,10 @@ use crate::env::NetEnv;
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 
 /// Tries the addresses in their order, and returns the first connection or the last error.
-pub async fn connect_any<E: NetEnv>(env: &E, addresses: &[SocketAddr]) -> io::Result<E::Stream> {
+pub(crate) async fn connect_any<E: NetEnv>(
+    env: &E,
+    addresses: &[SocketAddr],
+) -> io::Result<E::Stream> {
     if let [only] = addresses {
         return env.connect(*only).await;
     }

@@ -65,7 +65,7 @@ pub(crate) struct Spare(RefCell<Vec<u8>>);
 
 impl Spare {
     /// Drops a frame, and keeps its buffer if that is of use.
-    pub fn keep(&self, frame: Frame) {
+    pub(crate) fn keep(&self, frame: Frame) {
         let is_useful =
             |it: &Vec<u8>| (LARGE_BYTES_MIN..=2 * GROW_BYTES_MAX).contains(&it.capacity());
         if let Some(buffer) = frame.into_buffer().filter(is_useful) {
@@ -75,7 +75,7 @@ impl Spare {
 }
 
 /// The bytes that have arrived and are not taken yet.
-pub struct Inbox {
+pub(crate) struct Inbox {
     /// `buffer[start..end]` has arrived.
     buffer: Vec<u8>,
     start: usize,
@@ -92,7 +92,7 @@ pub struct Inbox {
 
 impl Inbox {
     /// An empty inbox that refuses frames larger than `frame_bytes_max`.
-    pub fn new(frame_bytes_max: usize) -> Inbox {
+    pub(crate) fn new(frame_bytes_max: usize) -> Inbox {
         Inbox {
             buffer: Vec::new(),
             start: 0,
@@ -106,40 +106,40 @@ impl Inbox {
     }
 
     /// An empty inbox that charges its memory to `account`.
-    pub fn counted(frame_bytes_max: usize, account: &Arc<Account>) -> Inbox {
+    pub(crate) fn counted(frame_bytes_max: usize, account: &Arc<Account>) -> Inbox {
         let account = Some((account.clone(), account.hold(0)));
         Inbox { account, ..Inbox::new(frame_bytes_max) }
     }
 
     /// All received bytes, starting with `last`, the frame taken last. For [`Inbox::resume`] on
     /// another shard.
-    pub fn arrived_from(&self, last: &[u8]) -> Vec<u8> {
+    pub(crate) fn arrived_from(&self, last: &[u8]) -> Vec<u8> {
         [&(last.len() as u32).to_be_bytes(), last, &self.buffer[self.start..self.end]].concat()
     }
 
     /// Begins with bytes that arrived elsewhere.
-    pub fn resume(&mut self, arrived: Vec<u8>) {
+    pub(crate) fn resume(&mut self, arrived: Vec<u8>) {
         (self.start, self.end, self.buffer) = (0, arrived.len(), arrived);
         self.count();
     }
 
     /// Whether nothing of another frame has arrived.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.start == self.end
     }
 
     /// Sets the length of the longest frame that is accepted from now on, in bytes.
-    pub fn limit(&mut self, frame_bytes_max: usize) {
+    pub(crate) fn limit(&mut self, frame_bytes_max: usize) {
         self.frame_bytes_max = frame_bytes_max;
     }
 
     /// Sets whether frames are SASL tokens without a header from now on. Those may even be empty.
-    pub fn expect_bare_tokens(&mut self, are_bare: bool) {
+    pub(crate) fn expect_bare_tokens(&mut self, are_bare: bool) {
         self.frame_bytes_min = if are_bare { 0 } else { FRAME_BYTES_MIN };
     }
 
     /// Overwrites the frames that were taken, because one of them held a secret.
-    pub fn wipe(&mut self) {
+    pub(crate) fn wipe(&mut self) {
         self.buffer[..self.start].zeroize();
         self.buffer[self.end..].zeroize();
     }
@@ -161,7 +161,7 @@ impl Inbox {
     }
 
     /// How many bytes [`Inbox::room`] will add to the buffer for a large frame.
-    pub fn growth(&self) -> usize {
+    pub(crate) fn growth(&self) -> usize {
         let have = self.end - self.start;
         (have + self.want()).saturating_sub(self.buffer.len().max(self.read_bytes))
     }
@@ -180,7 +180,7 @@ impl Inbox {
     }
 
     /// The space for the next read; never empty.
-    pub fn room(&mut self) -> &mut [u8] {
+    pub(crate) fn room(&mut self) -> &mut [u8] {
         if self.start == self.end {
             (self.start, self.end) = (0, 0);
         }
@@ -201,19 +201,19 @@ impl Inbox {
     }
 
     /// The buffer, and where that space begins in it.
-    pub fn lend(&mut self) -> (&mut Vec<u8>, usize) {
+    pub(crate) fn lend(&mut self) -> (&mut Vec<u8>, usize) {
         self.room();
         (&mut self.buffer, self.end)
     }
 
     /// Records that `count` bytes were read into that space.
-    pub fn filled(&mut self, count: usize) {
+    pub(crate) fn filled(&mut self, count: usize) {
         self.end += count;
         assert!(self.end <= self.buffer.len());
     }
 
     /// The next whole frame, if it has arrived.
-    pub fn take(&mut self) -> Result<Option<Frame>, InboxError> {
+    pub(crate) fn take(&mut self) -> Result<Option<Frame>, InboxError> {
         let Some(head) = self.buffer[self.start..self.end].first_chunk::<LEN_BYTES>() else {
             return Ok(None);
         };

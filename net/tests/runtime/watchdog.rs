@@ -120,7 +120,7 @@ fn idle_and_busy_shards_are_left_alone() {
         let end = env.now().after(Duration::from_millis(800));
         while busy && env.now() < end {
             let turned = env.clone();
-            env.spawn(Queue::Background, async move { turned.turn().await });
+            env.spawn(Queue::Background, async move { turned.maybe_yield().await });
             env.maybe_yield().await;
         }
         env.sleep_until(end).await;

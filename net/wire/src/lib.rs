@@ -46,6 +46,8 @@
 //! `fuzz/`); every message agrees with the published `kafka-protocol` crate in both directions
 //! (`tests/wire/oracle`). A decoder refuses a string that is not UTF-8; [`lossy`] rewrites such a request.
 
+#![deny(unreachable_pub)]
+
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
 pub mod alter_acls;
@@ -86,7 +88,6 @@ pub mod heartbeat;
 pub mod init_producer_id;
 pub mod join_group;
 pub mod leave_group;
-#[doc(hidden)]
 pub mod lifeline;
 pub mod links;
 pub mod list_config_resources;

@@ -188,8 +188,7 @@ impl Admin {
         brokers: &[i32],
         open: &[(TopicPartition, i64)],
     ) -> Vec<Option<bool>> {
-        let mut request = DescribeHealthRequest::default();
-        request.damaged_max = 0;
+        let mut request = DescribeHealthRequest { damaged_max: 0, ..Default::default() };
         let each = open.iter().map(|(id, producer)| {
             let mut it = TransactionInPartition::default();
             (it.topic, it.partition, it.producer_id) =
@@ -227,15 +226,19 @@ impl Admin {
 
     /// Has a broker forget losses that its [`Examination`] has named.
     pub fn accept_losses(&mut self, broker: i32, losses: &[LostRecords]) -> Result<()> {
-        let mut request = ClearFindingsRequest::default();
-        request.losses = losses.iter().map(|it| it.note.as_str()).collect();
+        let request = ClearFindingsRequest {
+            losses: losses.iter().map(|it| it.note.as_str()).collect(),
+            ..Default::default()
+        };
         self.clear_findings(broker, &request).map(drop)
     }
 
     /// Has a broker delete copies that its [`Examination`] has named, if they are still unused. Returns their paths.
     pub fn discard_copies(&mut self, broker: i32, copies: &[UnusedCopy]) -> Result<Vec<String>> {
-        let mut request = ClearFindingsRequest::default();
-        request.copies = copies.iter().map(|it| it.path.as_str()).collect();
+        let request = ClearFindingsRequest {
+            copies: copies.iter().map(|it| it.path.as_str()).collect(),
+            ..Default::default()
+        };
         self.clear_findings(broker, &request)
     }
 

@@ -273,8 +273,7 @@ impl Admin {
 
     /// The bytes that producers have sent to a broker and that consumers have got from it, since its start. `None` before 0.3.
     pub fn client_bytes(&mut self, broker: i32) -> Result<Option<[u64; 2]>> {
-        let mut request = DescribeHealthRequest::default();
-        request.damaged_max = 0;
+        let request = DescribeHealthRequest { damaged_max: 0, ..Default::default() };
         self.call_extension(To::Broker(broker), &request, |it| {
             check(it.error_code, None)?;
             Ok((it.produced_bytes >= 0).then(|| [it.produced_bytes, it.fetched_bytes].map(count)))

@@ -76,8 +76,7 @@ impl Admin {
         names: Vec<&str>,
         read: impl Fn(DescribedGroup<'_>) -> T,
     ) -> Result<Each<String, T>> {
-        let mut request = StreamsGroupDescribeRequest::default();
-        request.group_ids = names.into();
+        let request = StreamsGroupDescribeRequest { group_ids: names.into(), ..Default::default() };
         self.call_once(to, &request, |response| {
             let each = response
                 .groups

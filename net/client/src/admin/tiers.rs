@@ -164,8 +164,7 @@ impl Admin {
         confirmed: &[Leftover],
     ) -> Result<Vec<Leftover>> {
         self.check_tiers()?;
-        let mut ask = ListStoredTopicsRequest::default();
-        ask.cluster = Some("".into());
+        let ask = ListStoredTopicsRequest { cluster: Some("".into()), ..Default::default() };
         if confirmed.is_empty()
             && !self.call_extension(To::Controller, &ask, |it| Ok(it.can_clean))?
         {
@@ -193,8 +192,7 @@ impl Admin {
 
     fn list_stored(&mut self, includes_ahead: bool) -> Result<Vec<StoredTopic>> {
         self.check_tiers()?;
-        let mut request = ListStoredTopicsRequest::default();
-        request.includes_ahead = includes_ahead;
+        let request = ListStoredTopicsRequest { includes_ahead, ..Default::default() };
         self.call_extension(To::Controller, &request, |response| {
             check(response.error_code, response.error_message.as_deref())?;
             Ok(Vec::from_iter(response.topics.iter().map(|it| StoredTopic {

@@ -4,11 +4,11 @@ use security::allowlist;
 
 use crate::settings::{Apply, Setting, Values, millis, row};
 
-pub const TO_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
-pub const TO_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
+pub(super) const TO_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
+pub(super) const TO_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
 
 /// Settings without a prefix.
-pub static OF_NODE: &[Setting] = &[
+pub(super) static OF_NODE: &[Setting] = &[
     filled(
         "authorizer.class.name",
         "StandardAuthorizer, with or without Kafka's package, enforces ACLs; empty: all is allowed.",
@@ -149,7 +149,7 @@ pub static OF_NODE: &[Setting] = &[
 ];
 
 /// Settings that may follow `listener.name.LISTENER.`.
-pub static OF_LISTENER: &[Setting] = &[
+pub(super) static OF_LISTENER: &[Setting] = &[
     text(
         "ssl.keystore.location",
         "",
@@ -219,7 +219,7 @@ pub static OF_LISTENER: &[Setting] = &[
 ];
 
 /// Settings that may also follow `listener.name.LISTENER.MECHANISM.`.
-pub static OF_MECHANISM: &[Setting] = &[
+pub(super) static OF_MECHANISM: &[Setting] = &[
     text(
         "sasl.jaas.config",
         "",

@@ -25,7 +25,7 @@ fn dotted(name: &str) -> String {
 
 impl Known<'_> {
     /// The warning for a key that can have no effect, or the error for one that should have had some.
-    pub fn check(&self, name: &str, source: &Source) -> Result<String, String> {
+    pub(super) fn check(&self, name: &str, source: &Source) -> Result<String, String> {
         let key = dotted(name);
         let (written, spelt) = match source {
             Source::Variable(variable) => (&**variable, &*key),

@@ -30,7 +30,11 @@ pub(super) type Relayed = (Vec<Ready>, Option<Round>);
 
 impl Round {
     /// Reads from the caches, with one call to each other shard that owns a partition.
-    pub async fn read_cached<E: NetEnv>(&mut self, shard: &Shard<E>, ready_set: &ReadySet<E>) {
+    pub(super) async fn read_cached<E: NetEnv>(
+        &mut self,
+        shard: &Shard<E>,
+        ready_set: &ReadySet<E>,
+    ) {
         let lease = shard.routes.lease(Use::Read, self.reads.iter().map(|it| it.spec.id)).await;
         let mut shares: BTreeMap<usize, Vec<SlotRead>> = BTreeMap::new();
         if shard.count > 1 {
@@ -62,12 +66,12 @@ impl Round {
     }
 
     /// Whether the caches have left out a partition that has records.
-    pub fn needs_grants(&self) -> bool {
+    pub(super) fn needs_grants(&self) -> bool {
         self.reads.iter().map(SlotRead::demand).any(|it| it.bytes == 0 && it.has_more)
     }
 
     /// Reads those partitions, as far as they get [`Grants`].
-    pub async fn read_granted<E: NetEnv>(&mut self, shard: &Shard<E>, reader: &Reader) {
+    pub(super) async fn read_granted<E: NetEnv>(&mut self, shard: &Shard<E>, reader: &Reader) {
         type Granted = (ReadSpec, usize, Option<Instant>, Reader);
         let read = async |shard: &Shard<E>, all: Vec<Granted>| {
             let each = async |some: &[Granted]| {
@@ -98,7 +102,7 @@ impl Round {
 
     /// Keeps batches in the order of the reads, and leaves the excess for the next request. The first ones always
     /// fit. Returns the bytes that are kept.
-    pub fn keep_within_room(&mut self) -> usize {
+    pub(super) fn keep_within_room(&mut self) -> usize {
         let mut total = 0;
         for found in self.reads.iter_mut().filter_map(|it| it.part.read.as_mut().ok()) {
             if total > 0 && total + found.bytes > self.room {

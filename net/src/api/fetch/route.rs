@@ -26,7 +26,7 @@ pub(super) enum Reach {
 }
 
 impl Reach {
-    pub fn of(request: &FetchRequest<'_>) -> Reach {
+    pub(super) fn of(request: &FetchRequest<'_>) -> Reach {
         if [request.replica_id, request.replica_state.replica_id].contains(&DEBUGGING_CONSUMER) {
             Reach::AnyReplica
         } else if request.rack_id.is_empty() {
@@ -37,7 +37,7 @@ impl Reach {
     }
 
     /// How this broker serves a partition to a client of `listener`. `None`: not at all.
-    pub fn route(
+    pub(super) fn route(
         &self,
         image: &Image,
         options: &Options,

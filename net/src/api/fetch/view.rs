@@ -122,7 +122,7 @@ pub(super) struct Seen {
 
 impl Slot {
     /// Why it cannot be read.
-    pub fn error(&self) -> Option<ErrorCode> {
+    pub(super) fn error(&self) -> Option<ErrorCode> {
         self.target.err().or((self.want.offset < 0).then_some(ErrorCode::OffsetOutOfRange))
     }
 
@@ -135,7 +135,7 @@ impl Slot {
 
 impl Slots {
     /// The read of a slot, if it is wanted and has no error.
-    pub fn read(&self, at: u32) -> Option<SlotRead> {
+    pub(super) fn read(&self, at: u32) -> Option<SlotRead> {
         let slot = Some(&self.all[at as usize]).filter(|it| it.generation == self.generation)?;
         let (topic, route) = slot.target.ok()?;
         let spec = ReadSpec {
@@ -162,7 +162,7 @@ impl Slots {
 }
 
 impl<E: NetEnv> View<E> {
-    pub fn new(shard: &Shard<E>, terms: Terms) -> View<E> {
+    pub(super) fn new(shard: &Shard<E>, terms: Terms) -> View<E> {
         View {
             shard: shard.clone(),
             ready_set: ReadySet::new(shard),
@@ -190,14 +190,14 @@ impl<E: NetEnv> View<E> {
     }
 
     /// Whether its reads still count. A new image may change leaders and rights.
-    pub fn is_current(&self, now: Instant) -> bool {
+    pub(super) fn is_current(&self, now: Instant) -> bool {
         now < self.expires_at
             && self.image == self.shard.metadata.image.borrow().offset()
             && self.slots.all.len() <= 2 * self.wanted + UNWANTED_MIN
     }
 
     /// Forgets all but the wanted partitions and their order.
-    pub fn renew(&mut self) {
+    pub(super) fn renew(&mut self) {
         let generation = self.slots.generation;
         let mut slots =
             Vec::from_iter(self.slots.all.iter().filter(|it| it.generation == generation));
@@ -209,12 +209,12 @@ impl<E: NetEnv> View<E> {
     }
 
     /// About the memory that it takes, in bytes.
-    pub fn size(&self) -> usize {
+    pub(super) fn size(&self) -> usize {
         self.slots.all.len() * SLOT_BYTES + self.readable * WATCH_BYTES
     }
 
     /// Begins a request that names all its partitions. One that is named twice has its first place and its last want.
-    pub fn want_only(&mut self, wants: &[(Key, Want)]) {
+    pub(super) fn want_only(&mut self, wants: &[(Key, Want)]) {
         let slots = Arc::make_mut(&mut self.slots);
         (slots.generation, self.wanted) = (slots.generation + 1, 0);
         self.listed.drain(..).for_each(|at| slots.all[at as usize].is_listed = false);
@@ -222,7 +222,7 @@ impl<E: NetEnv> View<E> {
     }
 
     /// Begins a request that names only changes.
-    pub fn update(&mut self, wants: &[(Key, Want)], forgotten: &[Key]) {
+    pub(super) fn update(&mut self, wants: &[(Key, Want)], forgotten: &[Key]) {
         let View { topics, topic_numbers, listed, due, wanted, next_rank, .. } = self;
         let Slots { all, generation, .. } = Arc::make_mut(&mut self.slots);
         for (key, index) in forgotten {
@@ -272,7 +272,11 @@ impl<E: NetEnv> View<E> {
     }
 
     /// Finds the new slots in the image, for a client of `listener`. `authorize` gets the name of each new topic.
-    pub fn resolve(&mut self, listener: &str, authorize: impl Fn(&str) -> Result<(), ErrorCode>) {
+    pub(super) fn resolve(
+        &mut self,
+        listener: &str,
+        authorize: impl Fn(&str) -> Result<(), ErrorCode>,
+    ) {
         if self.resolved == self.slots.all.len() {
             return;
         }
@@ -302,35 +306,35 @@ impl<E: NetEnv> View<E> {
     }
 
     /// Whether a wait would be of no use: it has no partition, or one with an error.
-    pub fn is_hopeless(&self) -> bool {
+    pub(super) fn is_hopeless(&self) -> bool {
         self.has_failed || self.wanted == 0
     }
 
     /// The slots, for a relayed read.
-    pub fn slots(&self) -> Arc<Slots> {
+    pub(super) fn slots(&self) -> Arc<Slots> {
         self.slots.clone()
     }
 
     /// Has these slots read by the next round.
-    pub fn set_due(&mut self, all: impl Iterator<Item = u32>) {
+    pub(super) fn set_due(&mut self, all: impl Iterator<Item = u32>) {
         let slots = Arc::make_mut(&mut self.slots);
         all.for_each(|at| slots.set_due(at, &mut self.listed, &mut self.due));
     }
 
     /// The same for partitions that have left the ready set.
-    pub fn on_changed(&mut self, ready: &[Ready]) {
+    pub(super) fn on_changed(&mut self, ready: &[Ready]) {
         let slots = Arc::make_mut(&mut self.slots);
         ready.iter().for_each(|it| slots.all[it.slot as usize].seen.end = None);
         self.set_due(ready.iter().map(|it| it.slot));
     }
 
     /// Whether the next round reads a slot even without an event.
-    pub fn has_due(&self) -> bool {
+    pub(super) fn has_due(&self) -> bool {
         !self.due.is_empty()
     }
 
     /// The reads of the slots that are due or ready, by rank.
-    pub fn next_reads(&mut self) -> Vec<SlotRead> {
+    pub(super) fn next_reads(&mut self) -> Vec<SlotRead> {
         let slots = Arc::make_mut(&mut self.slots);
         self.ready_set.take(Urgency::Lazy, |Ready { slot, .. }| {
             slots.all[slot as usize].seen.end = None;
@@ -344,7 +348,7 @@ impl<E: NetEnv> View<E> {
     }
 
     /// Records the offsets that a round has found.
-    pub fn on_read(&mut self, reads: &[SlotRead]) {
+    pub(super) fn on_read(&mut self, reads: &[SlotRead]) {
         let slots = &mut Arc::make_mut(&mut self.slots).all;
         self.due.drain(..).for_each(|at| slots[at as usize].is_due = false);
         for SlotRead { slot, spec, part, .. } in reads {
@@ -360,7 +364,7 @@ impl<E: NetEnv> View<E> {
 
     /// Ends a request with the reads of its last round. Partitions that have batches go to the end of the order.
     /// Afterwards [`View::listed`] has the order that the request had.
-    pub fn on_answered(&mut self, reads: &[SlotRead]) {
+    pub(super) fn on_answered(&mut self, reads: &[SlotRead]) {
         let slots = &mut Arc::make_mut(&mut self.slots).all;
         self.listed.sort_unstable_by_key(|&at| slots[at as usize].rank);
         for read in reads.iter().filter(|read| read.part.bytes() > 0) {
@@ -370,17 +374,17 @@ impl<E: NetEnv> View<E> {
     }
 
     /// The slots that the response may name, with their numbers.
-    pub fn listed(&self) -> impl ExactSizeIterator<Item = (u32, &Slot)> {
+    pub(super) fn listed(&self) -> impl ExactSizeIterator<Item = (u32, &Slot)> {
         self.listed.iter().map(|&at| (at, &self.slots.all[at as usize]))
     }
 
     /// A topic as the client names it.
-    pub fn key_of(&self, topic: u32) -> &TopicKey {
+    pub(super) fn key_of(&self, topic: u32) -> &TopicKey {
         &self.topics[topic as usize].key
     }
 
     /// The id of a slot's partition, if the client may know it.
-    pub fn id_of(&self, slot: &Slot) -> Option<TopicPartition> {
+    pub(super) fn id_of(&self, slot: &Slot) -> Option<TopicPartition> {
         let topic = self.topics[slot.topic as usize].id?.ok()?;
         Some(TopicPartition { topic, partition: PartitionIndex(slot.index) })
     }

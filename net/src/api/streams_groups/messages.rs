@@ -42,19 +42,20 @@ fn internal(told: heartbeat::InternalTopic<'_>) -> InternalTopic {
 }
 
 fn topology(told: &heartbeat::Topology<'_>) -> Result<Arc<Topology>, Fault> {
-    let mut topology = Topology::default();
-    topology.epoch = told.epoch;
+    let mut topology = Topology { epoch: told.epoch, ..Default::default() };
     for part in &told.subtopologies {
         if !part.source_topic_regex.is_empty() {
             return Err(Fault::InvalidRequest(
                 "Regular expressions for source topics are not supported yet.".into(),
             ));
         }
-        let mut it = Subtopology::default();
-        it.sources = part.source_topics.iter().map(String::from).collect();
-        it.changelogs = part.state_changelog_topics.iter().map(internal).collect();
-        it.repartition_sinks = part.repartition_sink_topics.iter().map(String::from).collect();
-        it.repartition_sources = part.repartition_source_topics.iter().map(internal).collect();
+        let mut it = Subtopology {
+            sources: part.source_topics.iter().map(String::from).collect(),
+            changelogs: part.state_changelog_topics.iter().map(internal).collect(),
+            repartition_sinks: part.repartition_sink_topics.iter().map(String::from).collect(),
+            repartition_sources: part.repartition_source_topics.iter().map(internal).collect(),
+            ..Default::default()
+        };
         let groups = part.copartition_groups.iter();
         it.copartitions = groups
             .map(|it| {
@@ -70,19 +71,21 @@ fn topology(told: &heartbeat::Topology<'_>) -> Result<Arc<Topology>, Fault> {
 
 /// The heartbeat, without the client and the settings.
 pub(super) fn heartbeat(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<Heartbeat, Fault> {
-    let mut beat = Heartbeat::default();
-    beat.owned = match (&request.active_tasks, &request.standby_tasks, &request.warmup_tasks) {
-        (Some(active), Some(standby), Some(_)) => {
-            let mut owned = Tasks::default();
-            (owned.active, owned.standby) = (tasks(active), tasks(standby));
-            Some(owned)
-        }
-        (None, None, None) => None,
-        _ => {
-            return Err(Fault::InvalidRequest(
-                "If one task-type is non-null, all must be non-null.".into(),
-            ));
-        }
+    let mut beat = Heartbeat {
+        owned: match (&request.active_tasks, &request.standby_tasks, &request.warmup_tasks) {
+            (Some(active), Some(standby), Some(_)) => {
+                let mut owned = Tasks::default();
+                (owned.active, owned.standby) = (tasks(active), tasks(standby));
+                Some(owned)
+            }
+            (None, None, None) => None,
+            _ => {
+                return Err(Fault::InvalidRequest(
+                    "If one task-type is non-null, all must be non-null.".into(),
+                ));
+            }
+        },
+        ..Default::default()
     };
     (beat.member, beat.epoch) = (request.member_id.into(), request.member_epoch);
     beat.endpoints_epoch = request.endpoint_information_epoch;

@@ -18,9 +18,9 @@ use engine::time::Instant;
 use crate::limits::Tenant;
 
 /// Partitions that one session may hold.
-pub const SESSION_PARTITIONS_MAX: usize = 100_000;
+pub(crate) const SESSION_PARTITIONS_MAX: usize = 100_000;
 /// Memory that all sessions of a shard may take together, in bytes.
-pub const SESSIONS_BYTES_MAX: usize = crate::limits::sizing::FETCH_SESSIONS_BYTES_MAX;
+pub(crate) const SESSIONS_BYTES_MAX: usize = crate::limits::sizing::FETCH_SESSIONS_BYTES_MAX;
 /// Memory for one partition in a session, in bytes, without the topic name.
 const PARTITION_BYTES: usize = 96;
 /// A session that was not used for so long makes room for a new one
@@ -29,7 +29,7 @@ const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
 
 /// A topic as the client names it: by name up to version 12, by id from 13 on.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum TopicKey {
+pub(crate) enum TopicKey {
     /// By name.
     Name(Arc<str>),
     /// By id.
@@ -37,7 +37,7 @@ pub enum TopicKey {
 }
 
 /// A partition as the client names it.
-pub type Key = (TopicKey, i32);
+pub(crate) type Key = (TopicKey, i32);
 
 /// Memory for one partition in a session, in bytes. The name counts for each partition, although
 /// the partitions of a topic share it: a client may name a million topics that do not exist.
@@ -51,7 +51,7 @@ fn bytes_of(key: &Key) -> usize {
 
 /// A client's fetch parameters for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Want {
+pub(crate) struct Want {
     /// First offset to read; negative ones are refused later.
     pub offset: i64,
     /// About how many bytes at most.
@@ -64,7 +64,7 @@ pub struct Want {
 
 /// The offsets last reported for one partition. A change must be reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reported {
+pub(crate) struct Reported {
     /// The high watermark.
     pub high_watermark: i64,
     /// First readable offset.
@@ -72,7 +72,7 @@ pub struct Reported {
 }
 
 /// The broker's state for one client.
-pub struct Session {
+pub(crate) struct Session {
     tenant: Tenant,
     /// The epoch that the next request must carry.
     epoch: i32,
@@ -85,7 +85,7 @@ pub struct Session {
 }
 
 /// The sessions of one shard.
-pub struct Sessions {
+pub(crate) struct Sessions {
     sessions: BTreeMap<i32, Session>,
     sessions_max: usize,
     bytes_max: usize,
@@ -97,7 +97,7 @@ pub struct Sessions {
 
 /// Why a session cannot be used; the client begins a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SessionError {
+pub(crate) enum SessionError {
     /// It is not known here (any more).
     #[error("fetch session {0} is not known here")]
     Unknown(i32),
@@ -116,7 +116,7 @@ pub enum SessionError {
 
 /// The part that a session plays in one request.
 #[derive(Clone, Copy, Debug)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The session id for the response; 0 for none.
     pub session: i32,
     /// The request's epoch, and that of the next one.
@@ -127,14 +127,14 @@ pub struct Plan {
 
 impl Plan {
     /// Whether the request and its response hold only changes.
-    pub fn is_incremental(&self) -> bool {
+    pub(crate) fn is_incremental(&self) -> bool {
         self.epoch > 0
     }
 }
 
 impl Sessions {
     /// An empty table for at most `sessions_max`.
-    pub fn new(sessions_max: usize) -> Sessions {
+    pub(crate) fn new(sessions_max: usize) -> Sessions {
         let bytes_max = SESSIONS_BYTES_MAX;
         Sessions {
             sessions: BTreeMap::new(),
@@ -155,41 +155,31 @@ impl Sessions {
         Sessions { bytes_max, ..self }
     }
 
-    /// How many there are.
-    pub fn len(&self) -> usize {
-        self.sessions.len()
-    }
-
-    /// Whether there are none.
-    pub fn is_empty(&self) -> bool {
-        self.sessions.is_empty()
-    }
-
     /// Whether it is here.
-    pub fn has(&self, id: i32) -> bool {
+    pub(crate) fn has(&self, id: i32) -> bool {
         self.sessions.contains_key(&id)
     }
 
     /// How many partitions a session has; 0 if it is not here.
-    pub fn partitions(&self, id: i32) -> usize {
+    pub(crate) fn partitions(&self, id: i32) -> usize {
         self.sessions.get(&id).map_or(0, |session| session.partitions.len())
     }
 
     /// [`Sessions::take`] for an id that a client names. Kafka lets any client end a session whose id it guesses.
-    pub fn take_own(&mut self, id: i32, tenant: Tenant) -> Option<Session> {
+    pub(crate) fn take_own(&mut self, id: i32, tenant: Tenant) -> Option<Session> {
         self.sessions.get(&id).filter(|it| it.tenant == tenant)?;
         self.take(id)
     }
 
     /// Takes a session away, for another shard or for good.
-    pub fn take(&mut self, id: i32) -> Option<Session> {
+    pub(crate) fn take(&mut self, id: i32) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
         self.bytes -= session.bytes;
         Some(session)
     }
 
     /// Adopts a session from another shard. Without room it ends, and its client starts another.
-    pub fn put(&mut self, id: i32, session: Session) {
+    pub(crate) fn put(&mut self, id: i32, session: Session) {
         self.take(id);
         if !self.has_room(session.bytes) {
             return;
@@ -199,7 +189,7 @@ impl Sessions {
     }
 
     /// Applies a request: `id` and `epoch` are its session fields. `random` gives a fresh number.
-    pub fn plan(
+    pub(crate) fn plan(
         &mut self,
         (tenant, now): (Tenant, Instant),
         (id, epoch): (i32, i32),
@@ -250,7 +240,7 @@ impl Sessions {
     }
 
     /// All partitions of a session. Each call begins with the next one, so that a byte limit starves none.
-    pub fn wants(&mut self, id: i32) -> Option<Vec<(Key, Want)>> {
+    pub(crate) fn wants(&mut self, id: i32) -> Option<Vec<(Key, Want)>> {
         let session = self.sessions.get_mut(&id)?;
         let all = session.partitions.iter().map(|(key, (want, _))| (key.clone(), *want));
         let mut wants = Vec::from_iter(all);
@@ -260,7 +250,7 @@ impl Sessions {
     }
 
     /// Records the offsets about to be reported for a partition. Returns whether they changed.
-    pub fn is_news(&mut self, session: i32, key: &Key, seen: Reported) -> bool {
+    pub(crate) fn is_news(&mut self, session: i32, key: &Key, seen: Reported) -> bool {
         let Some(session) = self.sessions.get_mut(&session) else { return true };
         match session.partitions.get_mut(key) {
             Some((_, known)) => known.replace(seen) != Some(seen),
@@ -394,7 +384,7 @@ mod tests {
 
         let closing = sessions.plan(at(1), (id, -1), &[], &[], || 0).unwrap();
         assert_eq!(closing.session, 0);
-        assert!(sessions.is_empty());
+        assert!(sessions.sessions.is_empty());
         let gone = sessions.plan(at(1), (id, 4), &[], &[], || 0);
         assert_eq!(gone.unwrap_err(), SessionError::Unknown(id));
     }
@@ -459,6 +449,6 @@ mod tests {
         assert_eq!(plan.session, 0, "served without a session");
         let second = sessions.plan(at(121), (0, 0), &all(), &[], || 7).unwrap().session;
         assert_ne!(second, 0);
-        assert_eq!(sessions.len(), 1);
+        assert_eq!(sessions.sessions.len(), 1);
     }
 }

@@ -6,7 +6,7 @@
 
 /// A partition after its last read.
 #[derive(Clone, Copy, Debug)]
-pub struct Demand {
+pub(crate) struct Demand {
     /// The length of its batches.
     pub bytes: usize,
     /// It has records behind those.
@@ -17,7 +17,7 @@ pub struct Demand {
 
 /// The right to read one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grant {
+pub(crate) struct Grant {
     /// Its position in the request.
     pub at: usize,
     pub bytes: usize,
@@ -26,7 +26,7 @@ pub struct Grant {
 }
 
 /// The division of one response's bytes.
-pub struct Grants {
+pub(crate) struct Grants {
     /// The bytes that the partitions before `round` have left.
     left: usize,
     has_batches: bool,
@@ -36,12 +36,12 @@ pub struct Grants {
 }
 
 impl Grants {
-    pub fn new(bytes_max: usize) -> Grants {
+    pub(crate) fn new(bytes_max: usize) -> Grants {
         Grants { left: bytes_max, has_batches: false, round: 0..0, granted: Vec::new() }
     }
 
     /// The next round among `count` partitions, after the reads of the last one. Empty at the end.
-    pub fn next(&mut self, count: usize, demand: impl Fn(usize) -> Demand) -> &[Grant] {
+    pub(crate) fn next(&mut self, count: usize, demand: impl Fn(usize) -> Demand) -> &[Grant] {
         let mut granted = self.granted.drain(..).peekable();
         for at in self.round.clone() {
             let Demand { bytes, has_more, .. } = demand(at);

@@ -16,7 +16,7 @@ use crate::limits::Tenant;
 
 /// A kind of costly work. Each has its own permits, so that a wait for a device delays no other kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Work {
+pub(crate) enum Work {
     /// A request for the controller.
     Decide,
     /// The same on shard 0, for all shards, until the controller has answered.
@@ -89,10 +89,10 @@ type Semaphores = RefCell<BTreeMap<Work, FairSemaphore<Tenant>>>;
 
 /// The semaphores of one shard. Each exists as long as a permit of it is held or awaited.
 #[derive(Default)]
-pub struct Queues(Rc<Semaphores>);
+pub(crate) struct Queues(Rc<Semaphores>);
 
 /// A permit for some work. The next request proceeds when it is dropped.
-pub struct WorkPermit {
+pub(crate) struct WorkPermit {
     of: Rc<Semaphores>,
     work: Work,
     permit: Option<Permit<Tenant>>,
@@ -100,7 +100,7 @@ pub struct WorkPermit {
 
 impl Queues {
     /// Waits for a permit.
-    pub async fn enter(&self, tenant: Tenant, work: Work) -> WorkPermit {
+    pub(crate) async fn enter(&self, tenant: Tenant, work: Work) -> WorkPermit {
         let mut place = WorkPermit { of: self.0.clone(), work, permit: None };
         let semaphore = self.0.borrow_mut().entry(work).or_insert_with(|| work.semaphore()).clone();
         place.permit = Some(semaphore.acquire(tenant).await);
@@ -119,7 +119,7 @@ impl Drop for WorkPermit {
 }
 
 /// Waits for a place. `None`: there is none yet, and the client has `left`.
-pub async fn unless_left<T>(left: &Watch, place: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn unless_left<T>(left: &Watch, place: impl Future<Output = T>) -> Option<T> {
     let left = async {
         let _ = left.reach(1).await;
         None
@@ -128,7 +128,7 @@ pub async fn unless_left<T>(left: &Watch, place: impl Future<Output = T>) -> Opt
 }
 
 /// The steps of TLS handshakes, which share one blocking thread, and those of logins.
-pub struct Handshakes {
+pub(crate) struct Handshakes {
     thread: FairSemaphore<Tenant>,
     logins: FairSemaphore<Tenant>,
 }
@@ -141,12 +141,12 @@ impl Default for Handshakes {
 
 impl Handshakes {
     /// Waits for the client's earlier steps of SASL.
-    pub async fn login(&self, client: Tenant) -> Permit<Tenant> {
+    pub(crate) async fn login(&self, client: Tenant) -> Permit<Tenant> {
         self.logins.acquire(client).await
     }
 
     /// Waits for the thread, behind at most one step of each other host.
-    pub async fn turn(&self, host: Tenant) -> Permit<Tenant> {
+    pub(crate) async fn turn(&self, host: Tenant) -> Permit<Tenant> {
         self.thread.acquire(host).await
     }
 }

@@ -51,7 +51,7 @@ impl Account {
 }
 
 impl<E: Env> ShardUsage<E> {
-    pub fn new(env: &E, broker: Arc<Usage>, is_shared: bool) -> Rc<ShardUsage<E>> {
+    pub(crate) fn new(env: &E, broker: Arc<Usage>, is_shared: bool) -> Rc<ShardUsage<E>> {
         let (accounts, used, swept_at) = Default::default();
         let env = env.clone();
         Rc::new_cyclic(|me| ShardUsage {

@@ -83,7 +83,7 @@ fn key(owner: impl Hash, per_second: f64) -> u64 {
 }
 
 /// Takes charges to quotas.
-pub trait Ledger {
+pub(crate) trait Ledger {
     /// Charges `units`, which may be zero. Returns how long the client then has to pause.
     fn charge(&self, meter: Meter, units: f64, now: Instant) -> Duration;
 

@@ -61,7 +61,7 @@ pub(super) enum Defect {
 }
 
 impl Defect {
-    pub fn of<E: NetEnv>(found: &Result<Opened<E>, OpenError>) -> Option<Defect> {
+    pub(super) fn of<E: NetEnv>(found: &Result<Opened<E>, OpenError>) -> Option<Defect> {
         match found {
             Ok(opened) => opened.needs_rebuild.then_some(Defect::Salvaged),
             Err(OpenError::Device(_)) => None,

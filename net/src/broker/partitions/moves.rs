@@ -18,7 +18,7 @@ use engine::log::moving::{has_mark, remove_mark, unfinished};
 
 use crate::broker::admission::usage::Meter;
 use crate::broker::context::ShardContext;
-pub use crate::broker::partitions::pending_moves::{Move, Moves};
+pub(crate) use crate::broker::partitions::pending_moves::Move;
 use crate::broker::partitions::{Partitions, Unavailable};
 use crate::broker::storage::files::{discard, size};
 use crate::broker::storage::log_dirs::partition_dir;

@@ -10,7 +10,7 @@ use engine::wait::Semaphore;
 
 /// The moves of one shard.
 #[derive(Default)]
-pub struct Moves {
+pub(crate) struct Moves {
     /// Under way, or waiting for their turn: one for each partition, however often it is asked for.
     pub(super) all: RefCell<BTreeMap<TopicPartition, Move>>,
     /// A task carries them out.
@@ -21,7 +21,7 @@ pub struct Moves {
 
 /// A partition that goes to another directory.
 #[derive(Clone)]
-pub struct Move {
+pub(crate) struct Move {
     /// Its place in [`crate::broker::storage::log_dirs::LogDirs::all`].
     pub to: usize,
     /// How far the copy is.
@@ -30,7 +30,7 @@ pub struct Move {
 
 impl Moves {
     /// Where a partition goes, if it does.
-    pub fn of(&self, id: TopicPartition) -> Option<Move> {
+    pub(crate) fn of(&self, id: TopicPartition) -> Option<Move> {
         self.all.borrow().get(&id).cloned()
     }
 

@@ -38,7 +38,7 @@ pub(crate) struct Checked {
 }
 
 impl Checked {
-    pub fn to_response(&self) -> ReadReplicaResponse<'static> {
+    pub(crate) fn to_response(&self) -> ReadReplicaResponse<'static> {
         let range =
             |it: &Range<Offset>| OffsetRange { start: it.start.to_wire(), end: it.end.to_wire() };
         ReadReplicaResponse {

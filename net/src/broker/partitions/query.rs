@@ -242,7 +242,7 @@ pub(crate) async fn tell_all<E: NetEnv>(
 }
 
 /// Runs a query on the shard that owns the partition.
-pub async fn tell<E: NetEnv>(partitions: &Rc<Partitions<E>>, ask: Query) -> QueryResult {
+pub(crate) async fn tell<E: NetEnv>(partitions: &Rc<Partitions<E>>, ask: Query) -> QueryResult {
     let partition = partitions.get(ask.partition()).await;
     // The image may name this broker before its replica can lead, such as one that lacks uploaded records.
     let is_early = |it: &Partition<E>| {

@@ -34,7 +34,7 @@ pub(crate) const OVERSIZED_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The client of a read.
 #[derive(Clone)]
-pub struct Reader {
+pub(crate) struct Reader {
     /// Its tenant.
     pub tenant: Tenant,
     /// The memory of its connection. A first batch that exceeds the Fetch's limit (KIP-74) counts there.
@@ -43,7 +43,7 @@ pub struct Reader {
 
 /// The parameters for reading one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct ReadSpec {
+pub(crate) struct ReadSpec {
     /// The partition.
     pub id: TopicPartition,
     /// From which offset.
@@ -64,7 +64,7 @@ pub struct ReadSpec {
 
 /// The replicas that may serve a read (KIP-392).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Route {
+pub(crate) enum Route {
     /// Only the leader.
     Leader,
     /// The leader, which names this follower instead if that has the offset.
@@ -86,13 +86,13 @@ pub(crate) fn reader_at(peer: SocketAddr) -> ReaderId {
 pub(crate) const SHARE_READER: ReaderId = ReaderId(1 << 62);
 
 /// Decodes `isolation.level`. Kafka treats every number except 1 as 0.
-pub fn isolation(level: i8) -> Isolation {
+pub(crate) fn isolation(level: i8) -> Isolation {
     if level == 1 { Isolation::Committed } else { Isolation::Uncommitted }
 }
 
 /// The result of reading one partition.
 #[derive(Debug)]
-pub struct ReadPart {
+pub(crate) struct ReadPart {
     /// Exclusive end of the committed records; 0 if the partition is unavailable.
     pub high_watermark: Offset,
     /// Exclusive end of what no open transaction can change any more.
@@ -104,11 +104,11 @@ pub struct ReadPart {
 }
 
 /// The batches of one partition. Those of the cache lie in one or two runs, mostly.
-pub type Pieces = SmallVec<[Piece; 2]>;
+pub(crate) type Pieces = SmallVec<[Piece; 2]>;
 
 /// Whole batches.
 #[derive(Debug, Default)]
-pub struct Found {
+pub(crate) struct Found {
     /// In order.
     pub pieces: Pieces,
     /// Their length.
@@ -120,7 +120,7 @@ pub struct Found {
     /// The aborted transactions among these batches, if the client skips aborted records.
     pub aborted: Vec<Aborted>,
     /// The memory of a first batch that is larger than the client asked for.
-    pub held: Option<Held>,
+    pub _held: Option<Held>,
     /// The follower that the client should read from. There are no batches then.
     pub preferred: Option<BrokerId>,
     /// The batches are on their way from the bucket. There are none then, and no further read would find any.
@@ -147,7 +147,7 @@ pub enum Fault {
 }
 
 /// The next events of a partition: a watch reaches its value, or closes.
-pub struct Events {
+pub(crate) struct Events {
     /// These wake the reader.
     pub urgent: [(Watch, u64); 2],
     /// This one is only recorded, unless the reader waits for lazy events, too.
@@ -156,7 +156,7 @@ pub struct Events {
 
 /// A partition that has had an event.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ready {
+pub(crate) struct Ready {
     /// The partition.
     pub id: TopicPartition,
     /// The reader's own number for it. It stays the same for the life of the set.
@@ -175,11 +175,11 @@ pub(crate) struct SlotRead {
 
 impl SlotRead {
     /// A read that has not run yet.
-    pub fn new(slot: u32, rank: u64, spec: ReadSpec) -> SlotRead {
+    pub(crate) fn new(slot: u32, rank: u64, spec: ReadSpec) -> SlotRead {
         SlotRead { slot, rank, spec, part: ReadPart::unavailable(Unavailable::Unknown) }
     }
 
-    pub fn demand(&self) -> Demand {
+    pub(crate) fn demand(&self) -> Demand {
         let (bytes, has_more) = (self.part.bytes(), self.part.has_more(&self.spec));
         Demand { bytes, has_more, bytes_max: self.spec.bytes_max }
     }
@@ -409,7 +409,7 @@ async fn read_batches<E: NetEnv>(
     let Some(aborted) = aborted else { return Ok(Found::default()) };
     let pieces = chunk.slices.into_iter().map(|it| piece_of(it, hides_markers)).collect();
     let next = (chunk.bytes > 0).then_some(chunk.next);
-    Ok(Found { next, pieces, bytes: chunk.bytes, aborted, held, ..Found::default() })
+    Ok(Found { next, pieces, bytes: chunk.bytes, aborted, _held: held, ..Found::default() })
 }
 
 /// Whether these batches have no record, and others follow them at `next`. KafkaJS would ask for them again for ever.
@@ -485,7 +485,7 @@ fn read_remote<E: NetEnv>(
                             .map(|it| piece_of(it, spec.isolation == Isolation::Committed))
                             .collect(),
                         bytes,
-                        held,
+                        _held: held,
                         ..Found::default()
                     });
                 Ok(found.unwrap_or_default())

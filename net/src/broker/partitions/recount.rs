@@ -19,12 +19,12 @@ pub(crate) struct Recount {
 impl Recount {
     /// The last count may be wrong: a marker or a replica that catches up adds producers without a charge, or
     /// some may have expired.
-    pub fn request(&self) {
+    pub(crate) fn request(&self) {
         self.requested.raise(self.requested.value() + 1);
     }
 
     /// So many verifications are about to begin. A partition keeps those that are refused, too.
-    pub fn on_verifications(&self, count: usize) {
+    pub(crate) fn on_verifications(&self, count: usize) {
         self.verifications.set(self.verifications.get() + count);
         if self.verifications.get() > VERIFICATIONS_MAX {
             self.request();

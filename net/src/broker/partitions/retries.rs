@@ -71,7 +71,7 @@ async fn read<E: Env>(log: &Log<E>, written: &Written) -> Option<Vec<u8>> {
 
 impl Pair {
     /// Whether each stored record was sent at the same place in the batch. Compaction may have removed others.
-    pub fn has_same_records(&self) -> bool {
+    pub(super) fn has_same_records(&self) -> bool {
         self.try_compare().unwrap_or(false)
     }
 

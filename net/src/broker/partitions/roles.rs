@@ -9,7 +9,7 @@ use replication::role::{self, Assignment};
 use crate::env::NetEnv;
 
 /// A partition's assignment in the image, in the form that replicas use.
-pub fn assignment(partition: &cluster::Partition) -> Assignment {
+pub(crate) fn assignment(partition: &cluster::Partition) -> Assignment {
     Assignment {
         leader: partition.leader,
         leader_epoch: partition.leader_epoch,

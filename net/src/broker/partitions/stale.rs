@@ -26,12 +26,12 @@ pub(crate) struct Stale {
 }
 
 impl Stale {
-    pub fn has(&self, id: TopicPartition) -> bool {
+    pub(super) fn has(&self, id: TopicPartition) -> bool {
         self.all.borrow().contains(&id)
     }
 
     /// Notes a stale copy. Returns whether the caller must start a worker.
-    pub fn add(&self, id: TopicPartition) -> bool {
+    pub(super) fn add(&self, id: TopicPartition) -> bool {
         self.all.borrow_mut().insert(id);
         self.waiting.borrow_mut().insert(id);
         let is_needed = self.workers.get() < REMOVING_MAX;
@@ -40,7 +40,7 @@ impl Stale {
     }
 
     /// A worker's next copy. `None` ends that worker.
-    pub fn next(&self) -> Option<TopicPartition> {
+    pub(super) fn next(&self) -> Option<TopicPartition> {
         let mut waiting = self.waiting.borrow_mut();
         let after = self.last.get().map_or(Bound::Unbounded, Bound::Excluded);
         let next = waiting.range((after, Bound::Unbounded)).next().or(waiting.first()).copied();
@@ -53,7 +53,7 @@ impl Stale {
     }
 
     /// The copy is gone, or has to stay.
-    pub fn settle(&self, id: TopicPartition) {
+    pub(super) fn settle(&self, id: TopicPartition) {
         self.all.borrow_mut().remove(&id);
     }
 }

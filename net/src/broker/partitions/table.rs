@@ -57,11 +57,11 @@ impl<E: Env> Default for Table<E> {
 
 impl<E: Env> Table<E> {
     #[inline]
-    pub fn opened(&self, id: TopicPartition) -> Option<&Partition<E>> {
+    pub(super) fn opened(&self, id: TopicPartition) -> Option<&Partition<E>> {
         self.open.get(&id)
     }
 
-    pub fn insert(&mut self, id: TopicPartition, place: ReplicaState<E>) {
+    pub(super) fn insert(&mut self, id: TopicPartition, place: ReplicaState<E>) {
         match &place {
             ReplicaState::Open(partition) => self.open.insert(id, partition.clone()),
             _ => self.open.remove(&id),
@@ -69,7 +69,7 @@ impl<E: Env> Table<E> {
         self.places.insert(id, place);
     }
 
-    pub fn remove(&mut self, id: &TopicPartition) -> Option<ReplicaState<E>> {
+    pub(super) fn remove(&mut self, id: &TopicPartition) -> Option<ReplicaState<E>> {
         self.open.remove(id);
         self.places.remove(id)
     }

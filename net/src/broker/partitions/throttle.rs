@@ -96,7 +96,7 @@ fn leaders<E: NetEnv>(cx: &ShardContext<E>, replica: BrokerId) -> u64 {
 
 /// How many bytes of a partition `replica` may be sent now: no more than a second's worth where it is
 /// throttled, and 0 while it has to wait.
-pub fn allowed<E: NetEnv>(
+pub(crate) fn allowed<E: NetEnv>(
     cx: &ShardContext<E>,
     partition: &Partition<E>,
     id: TopicPartition,
@@ -111,7 +111,7 @@ pub fn allowed<E: NetEnv>(
 }
 
 /// Whether `replica` has to wait before it is sent more of a partition: until the watch rises.
-pub fn wait<E: NetEnv>(
+pub(crate) fn wait<E: NetEnv>(
     cx: &ShardContext<E>,
     partition: &Partition<E>,
     id: TopicPartition,
@@ -136,7 +136,7 @@ pub fn wait<E: NetEnv>(
 }
 
 /// Charges `replica` for the bytes of a partition that it is sent.
-pub fn spend<E: NetEnv>(
+pub(crate) fn spend<E: NetEnv>(
     cx: &ShardContext<E>,
     partition: &Partition<E>,
     id: TopicPartition,

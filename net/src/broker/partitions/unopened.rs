@@ -23,35 +23,35 @@ pub(crate) struct Unopened {
 }
 
 impl Unopened {
-    pub fn insert(&mut self, id: TopicPartition) {
+    pub(crate) fn insert(&mut self, id: TopicPartition) {
         self.all.insert(id);
         self.untried.insert(id);
     }
 
-    pub fn remove(&mut self, id: TopicPartition) {
+    pub(crate) fn remove(&mut self, id: TopicPartition) {
         self.all.remove(&id);
         self.untried.remove(&id);
     }
 
     /// Notes one that is closed again, for the next pass.
-    pub fn retry(&mut self, id: TopicPartition) {
+    pub(crate) fn retry(&mut self, id: TopicPartition) {
         self.all.insert(id);
         self.returned.raise(self.returned.value() + 1);
     }
 
-    pub fn on_arrival(&mut self, id: TopicPartition) {
+    pub(crate) fn on_arrival(&mut self, id: TopicPartition) {
         self.insert(id);
         self.arrived.raise(self.arrived.value() + 1);
     }
 
     /// Lines all of them up, and returns their number.
-    pub fn begin_pass(&mut self) -> usize {
+    pub(crate) fn begin_pass(&mut self) -> usize {
         self.untried.clone_from(&self.all);
         self.all.len()
     }
 
     /// The first untried partition of the next topic.
-    pub fn next(&mut self) -> Option<TopicPartition> {
+    pub(crate) fn next(&mut self) -> Option<TopicPartition> {
         let behind =
             |last| self.untried.range((Bound::Excluded(range_of(last).1), Bound::Unbounded)).next();
         let id = *self.last.and_then(behind).or(self.untried.first())?;

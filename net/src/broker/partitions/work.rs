@@ -24,12 +24,12 @@ pub(crate) struct Work {
 impl Work {
     /// Counts one step over so many bytes.
     #[inline]
-    pub fn on_step(&self, id: TopicPartition, bytes: usize) {
+    pub(crate) fn on_step(&self, id: TopicPartition, bytes: usize) {
         self.add(id, STEP_BYTES + bytes as u64);
     }
 
     #[inline]
-    pub fn on_inflated(&self, id: TopicPartition, bytes: u64) {
+    pub(crate) fn on_inflated(&self, id: TopicPartition, bytes: u64) {
         if bytes > 0 {
             self.add(id, INFLATED_WEIGHT * bytes);
         }
@@ -42,7 +42,7 @@ impl Work {
     }
 
     /// The partitions with at least this part of the work, each with its part. The count begins anew.
-    pub fn take_parts(&self, least: f64) -> Vec<(TopicPartition, f64)> {
+    pub(crate) fn take_parts(&self, least: f64) -> Vec<(TopicPartition, f64)> {
         let mut bytes = self.bytes.borrow_mut();
         let all = bytes.get_or_insert_default();
         let total = all.values().sum::<u64>() as f64;

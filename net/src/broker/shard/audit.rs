@@ -62,7 +62,7 @@ impl Reason {
     }
 
     /// Its name in DescribeHealth.
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             Reason::Unassigned => "unassigned",
             Reason::Unknown => "unknown",
@@ -84,7 +84,7 @@ pub(crate) struct UnusedCopy {
 
 impl UnusedCopy {
     /// The path by which operators know it.
-    pub fn shown_path(&self) -> String {
+    pub(crate) fn shown_path(&self) -> String {
         let path = std::path::absolute(&self.dir).unwrap_or_else(|_| self.dir.clone());
         path.to_string_lossy().into_owned()
     }

@@ -16,7 +16,7 @@ pub(super) struct Stored(Option<String>);
 
 impl Stored {
     /// Takes over the findings of the last run at the first call, and then stores the present ones if they have changed.
-    pub async fn update<E: NetEnv>(&mut self, shard: &Shard<E>) -> io::Result<()> {
+    pub(super) async fn update<E: NetEnv>(&mut self, shard: &Shard<E>) -> io::Result<()> {
         let (env, archive) = (shard.env(), shard.partitions().archive());
         if shard.options().remote.bucket().is_none() {
             return Ok(());

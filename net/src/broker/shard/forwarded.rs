@@ -31,7 +31,11 @@ impl<E: NetEnv> Default for Lines<E> {
 }
 
 /// Appends batches that another shard forwarded. Returns when that shard's next call may be served.
-pub async fn serve<E: NetEnv>(shard: &Shard<E>, call: ProduceCall, reply: Reply<E, Vec<Outcome>>) {
+pub(crate) async fn serve<E: NetEnv>(
+    shard: &Shard<E>,
+    call: ProduceCall,
+    reply: Reply<E, Vec<Outcome>>,
+) {
     let connection = call.connection;
     if let Some(line) = shard.state::<Lines<E>>().0.borrow_mut().get_mut(&connection) {
         return line.push_back((call, reply));

@@ -32,17 +32,17 @@ use crate::broker::shard::calls::Awaited;
 use crate::env::NetEnv;
 
 /// How often a reader reads all its partitions anyway. Retention and compaction raise no watch.
-pub const RESCAN_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const RESCAN_EVERY: Duration = Duration::from_secs(5);
 
 /// The class of an event. As an argument: the lowest class that counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Urgency {
+pub(crate) enum Urgency {
     Lazy,
     Urgent,
 }
 
 /// The reader's end. Dropping it disarms the watches on all shards.
-pub struct ReadySet<E: NetEnv> {
+pub(crate) struct ReadySet<E: NetEnv> {
     armed: Disarm<E>,
     /// The [`relay`] on each other shard.
     relays: RefCell<BTreeMap<usize, Awaited<E, ()>>>,
@@ -51,7 +51,7 @@ pub struct ReadySet<E: NetEnv> {
 }
 
 /// The owners' end.
-pub struct Watcher<E: NetEnv> {
+pub(crate) struct Watcher<E: NetEnv> {
     /// The reader's shard.
     home: usize,
     /// The number of the set there.
@@ -100,7 +100,7 @@ struct Waits {
 }
 
 /// The watches of one set on one shard, for a series of reads.
-pub struct Watches<'w, E: NetEnv> {
+pub(crate) struct Watches<'w, E: NetEnv> {
     watcher: &'w Arc<Watcher<E>>,
     owner: usize,
     waits: SetWaits,
@@ -121,7 +121,7 @@ struct PartitionWaker<E: NetEnv> {
 
 impl<E: NetEnv> ReadySet<E> {
     /// An empty set for a reader on `shard`.
-    pub fn new(shard: &Shard<E>) -> ReadySet<E> {
+    pub(crate) fn new(shard: &Shard<E>) -> ReadySet<E> {
         let next = &shard.state::<Armed>().next_number;
         let number = next.replace(next.get() + 1);
         let state = Mutex::new(State {
@@ -138,7 +138,7 @@ impl<E: NetEnv> ReadySet<E> {
     }
 
     /// The end for a read on the shard `owner`.
-    pub fn watcher_on(&self, owner: usize) -> &Arc<Watcher<E>> {
+    pub(crate) fn watcher_on(&self, owner: usize) -> &Arc<Watcher<E>> {
         let Disarm { shard, watcher } = &self.armed;
         if owner != watcher.home {
             self.relays.borrow_mut().entry(owner).or_insert_with(|| {
@@ -150,7 +150,7 @@ impl<E: NetEnv> ReadySet<E> {
     }
 
     /// Gives `take` the partitions that have had an event since the last call. One may be named twice.
-    pub fn take(&self, least: Urgency, mut take: impl FnMut(Ready)) {
+    pub(crate) fn take(&self, least: Urgency, mut take: impl FnMut(Ready)) {
         let mut state = self.armed.watcher.lock();
         state.urgent.drain(..).for_each(|(_, ready)| take(ready));
         if least == Urgency::Lazy {
@@ -160,7 +160,7 @@ impl<E: NetEnv> ReadySet<E> {
 
     /// Waits for an event, or for `over`. If the event is on another shard, that shard takes its urgent
     /// partitions off the list and runs the read that `relayed` makes. A read that has begun is always awaited.
-    pub async fn wait<T: Send + 'static, R>(
+    pub(crate) async fn wait<T: Send + 'static, R>(
         &self,
         least: Urgency,
         over: impl Future<Output = ()>,
@@ -235,7 +235,7 @@ impl<E: NetEnv> Watcher<E> {
     }
 
     /// Its watches on `shard`. Those of a set that has ended last only as long as the result.
-    pub fn on<'w>(self: &'w Arc<Self>, shard: &Shard<E>) -> Watches<'w, E> {
+    pub(crate) fn on<'w>(self: &'w Arc<Self>, shard: &Shard<E>) -> Watches<'w, E> {
         let mut sets = shard.state::<Armed>().sets.borrow_mut();
         let waits = match self.lock().reader {
             Reader::Gone => Rc::default(),
@@ -275,7 +275,7 @@ impl<E: NetEnv> Wake for Watcher<E> {
 
 impl<E: NetEnv> Watches<'_, E> {
     /// Watches a partition, in place of its earlier watches.
-    pub fn arm(&self, ready: Ready, Events { urgent, lazy }: Events) {
+    pub(crate) fn arm(&self, ready: Ready, Events { urgent, lazy }: Events) {
         let (watcher, owner) = (self.watcher, self.owner);
         let waker = |urgency| {
             Waker::from(Arc::new(PartitionWaker {

@@ -51,7 +51,7 @@ pub(crate) fn is_late<E: NetEnv>(shard: &Shard<E>, open: &OpenTransaction) -> bo
 }
 
 /// The shard's figures now.
-pub async fn take<E: NetEnv>(shard: &Shard<E>) -> Survey {
+pub(crate) async fn take<E: NetEnv>(shard: &Shard<E>) -> Survey {
     let partitions = shard.partitions().all();
     let late = open_transactions(shard).iter().filter(|it| is_late(shard, it)).count();
     let mut survey = Survey {

@@ -17,7 +17,7 @@ pub(super) struct Samples(VecDeque<(Instant, Totals)>);
 
 impl Samples {
     /// Adds a sample, and returns the rates since the oldest one.
-    pub fn add(&mut self, now: Instant, totals: Totals) -> Option<DiskUse> {
+    pub(super) fn add(&mut self, now: Instant, totals: Totals) -> Option<DiskUse> {
         while self.0.get(1).is_some_and(|(at, _)| now.since(*at) >= SPAN) {
             self.0.pop_front();
         }

@@ -80,7 +80,7 @@ pub(crate) struct Extents {
 }
 
 impl Extents {
-    pub async fn read<E: Env>(
+    pub(crate) async fn read<E: Env>(
         &self,
         env: &E,
         data: &Path,
@@ -97,7 +97,12 @@ impl Extents {
     }
 
     /// Empties the slot that an earlier copy of a partition has left, durably.
-    pub async fn clear<E: Env>(&self, env: &E, data: &Path, id: TopicPartition) -> io::Result<()> {
+    pub(crate) async fn clear<E: Env>(
+        &self,
+        env: &E,
+        data: &Path,
+        id: TopicPartition,
+    ) -> io::Result<()> {
         drop(self.background.take().await);
         if self.read(env, data, id).await?.is_some() {
             self.forget(id..=id);
@@ -108,21 +113,21 @@ impl Extents {
     }
 
     /// Frees the memory of partitions that have left.
-    pub fn forget(&self, ids: RangeInclusive<TopicPartition>) {
+    pub(crate) fn forget(&self, ids: RangeInclusive<TopicPartition>) {
         self.stored.borrow_mut().extract_if(ids, |_, _| true).for_each(drop);
     }
 
     /// Takes the content of a slot, for the shard that writes it from now on.
-    pub fn take(&self, id: TopicPartition) -> Option<Extent> {
+    pub(crate) fn take(&self, id: TopicPartition) -> Option<Extent> {
         self.stored.borrow_mut().remove(&id)
     }
 
-    pub fn put(&self, id: TopicPartition, extent: Extent) {
+    pub(crate) fn put(&self, id: TopicPartition, extent: Extent) {
         self.stored.borrow_mut().insert(id, extent);
     }
 
     /// The log's extent, if its slot has another.
-    pub fn changed<E: Env>(&self, log: &Log<E>) -> Option<Extent> {
+    pub(crate) fn changed<E: Env>(&self, log: &Log<E>) -> Option<Extent> {
         log.extent().filter(|now| match self.stored.borrow().get(&log.identity()) {
             Some(stored) => stored.end != now.end || stored.epoch != now.epoch,
             None => now.end > Offset::ZERO,
@@ -130,12 +135,12 @@ impl Extents {
     }
 
     /// Up to so many topics whose files the caller has to [`sync`].
-    pub fn take_unsynced(&self, count: usize) -> Vec<TopicId> {
+    pub(crate) fn take_unsynced(&self, count: usize) -> Vec<TopicId> {
         std::iter::from_fn(|| self.unsynced.borrow_mut().pop_first()).take(count).collect()
     }
 
     /// Brings a log's slot up to date, not yet durably. A new slot takes nothing of the volume's reserve.
-    pub async fn write<E: Env>(&self, env: &E, data: &Path, log: &Log<E>) -> io::Result<()> {
+    pub(crate) async fn write<E: Env>(&self, env: &E, data: &Path, log: &Log<E>) -> io::Result<()> {
         let id = log.identity();
         if self.changed(log).is_some() && !self.stored.borrow().contains_key(&id) {
             let space = env.space(data).await?;

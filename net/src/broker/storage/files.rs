@@ -39,7 +39,7 @@ pub(crate) struct Proven {
 }
 
 impl Kept {
-    pub fn parse(name: &str) -> Option<Kept> {
+    pub(crate) fn parse(name: &str) -> Option<Kept> {
         let mut parts = name.strip_suffix(".damaged")?.split('.');
         let partition = PartitionIndex(parts.next()?.parse().ok()?);
         let proven = parts.next().and_then(|part| {

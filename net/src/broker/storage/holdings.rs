@@ -25,7 +25,7 @@ pub(crate) struct Holdings {
 
 impl Holdings {
     /// Lists the segments. A missing directory has none.
-    pub async fn of<E: Env>(env: &E, dir: &Path) -> io::Result<Holdings> {
+    pub(crate) async fn of<E: Env>(env: &E, dir: &Path) -> io::Result<Holdings> {
         let entries = match retry_on_emfile(env, async || env.list(dir).await).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             entries => entries?,
@@ -38,13 +38,13 @@ impl Holdings {
     }
 
     /// The offsets that each segment may have.
-    pub fn segments(&self) -> Vec<Range<Offset>> {
+    pub(crate) fn segments(&self) -> Vec<Range<Offset>> {
         let ends = self.bases.iter().skip(1).copied().chain([Offset::MAX]);
         self.bases.iter().zip(ends).map(|(base, end)| *base..end).collect()
     }
 
     /// From the first to the last of `offsets` that an intact batch has, in the oldest segment that has any.
-    pub async fn within<E: Env>(
+    pub(crate) async fn within<E: Env>(
         &mut self,
         env: &E,
         offsets: Range<Offset>,
@@ -68,7 +68,7 @@ impl Holdings {
 
     /// Consecutive intact batches from the one that begins at `from`. No checksum covers an offset, so the batch before
     /// them must end there.
-    pub async fn batches_from<E: Env>(&self, env: &E, from: Offset) -> io::Result<Vec<u8>> {
+    pub(crate) async fn batches_from<E: Env>(&self, env: &E, from: Offset) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         let Some(segment) = self.segments().into_iter().find(|it| it.contains(&from)) else {
             return Ok(bytes);
@@ -87,7 +87,7 @@ impl Holdings {
     }
 
     /// Removes the file of the oldest segment.
-    pub async fn remove_oldest<E: Env>(&mut self, env: &E) -> io::Result<()> {
+    pub(crate) async fn remove_oldest<E: Env>(&mut self, env: &E) -> io::Result<()> {
         if let Some(base) = self.bases.first() {
             env.remove_if_there(&log_path(&self.dir, *base)).await?;
             self.bases.remove(0);

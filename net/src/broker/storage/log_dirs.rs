@@ -289,7 +289,7 @@ pub(crate) struct Stores<E: Env> {
 
 impl<E: Env> Stores<E> {
     /// The `options` are for the whole shard.
-    pub fn new(env: &E, dirs: Arc<LogDirs>, mut options: StoreOptions) -> Stores<E> {
+    pub(crate) fn new(env: &E, dirs: Arc<LogDirs>, mut options: StoreOptions) -> Stores<E> {
         // The directories divide the shard's open files and its cache.
         let bounds = options.bounds;
         let part = |files: usize| (files / dirs.all.len()).max(1);
@@ -318,33 +318,33 @@ impl<E: Env> Stores<E> {
     }
 
     /// Changes the limits of the whole shard.
-    pub fn set_share(&self, share: Share) {
+    pub(crate) fn set_share(&self, share: Share) {
         let share = divided(share, self.stores.len());
         self.working().for_each(|(_, store)| store.set_share(&share));
     }
 
     /// The state that the logs of a directory share.
-    pub fn shared(&self, at: usize) -> &Shared<E> {
+    pub(crate) fn shared(&self, at: usize) -> &Shared<E> {
         self.stores[at].shared()
     }
 
     /// The stores of the directories that can be used, each with its directory's index.
-    pub fn working(&self) -> impl Iterator<Item = (usize, &Store<E>)> {
+    pub(crate) fn working(&self) -> impl Iterator<Item = (usize, &Store<E>)> {
         self.stores.iter().enumerate().filter(|(at, _)| !self.dirs.all[*at].has_failed())
     }
 
     /// The directories that can be used.
-    pub fn usable(&self) -> impl Iterator<Item = (&Path, &Shared<E>)> {
+    pub(crate) fn usable(&self) -> impl Iterator<Item = (&Path, &Shared<E>)> {
         self.working().map(|(at, store)| (&*self.dirs.all[at].path, store.shared()))
     }
 
     /// The paths of the directories that can be used.
-    pub fn paths(&self) -> Vec<&Path> {
+    pub(crate) fn paths(&self) -> Vec<&Path> {
         self.usable().map(|(path, _)| path).collect()
     }
 
     /// Notes lost records for the status, and saves all notes that are only in memory.
-    pub async fn note_losses(&self, env: &E, losses: &[Loss]) {
+    pub(crate) async fn note_losses(&self, env: &E, losses: &[Loss]) {
         losses.iter().for_each(|loss| self.dirs.losses.add(*loss));
         if let Some(data) = self.paths().first() {
             self.dirs.losses.save(env, data).await;
@@ -352,23 +352,23 @@ impl<E: Env> Stores<E> {
     }
 
     /// The journals that work.
-    pub fn journals(&self) -> impl Iterator<Item = &Journal<E>> {
+    pub(crate) fn journals(&self) -> impl Iterator<Item = &Journal<E>> {
         self.usable().filter_map(|(_, shared)| shared.journal())
     }
 
     /// Marks a directory as failed.
-    pub fn fail(&self, at: usize, why: &str) {
+    pub(crate) fn fail(&self, at: usize, why: &str) {
         self.shared(at).disk.fail(why);
         self.dirs.all[at].failed.store(true, Ordering::Release);
     }
 
     /// Whether this shard or another knows that a directory has failed.
-    pub fn has_failed(&self, at: usize) -> bool {
+    pub(crate) fn has_failed(&self, at: usize) -> bool {
         self.dirs.all[at].has_failed() || self.shared(at).disk.has_failed()
     }
 
     /// Finds out where the partitions are whose `owner` is this `shard` of so many; returns those that are in two places.
-    pub async fn look(
+    pub(crate) async fn look(
         &self,
         env: &E,
         shard: (usize, usize),
@@ -438,7 +438,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// Where a partition is, if it is anywhere.
-    pub fn place(&self, id: TopicPartition) -> Option<usize> {
+    pub(crate) fn place(&self, id: TopicPartition) -> Option<usize> {
         match self.is_one() {
             true => Some(0),
             false => self.places.borrow().get(&id).copied(),
@@ -446,18 +446,18 @@ impl<E: Env> Stores<E> {
     }
 
     /// The partitions in one of several directories.
-    pub fn placed_in(&self, at: usize) -> Vec<TopicPartition> {
+    pub(crate) fn placed_in(&self, at: usize) -> Vec<TopicPartition> {
         self.places.borrow().iter().filter(|(_, place)| **place == at).map(|(id, _)| *id).collect()
     }
 
     /// The directory of a partition, and the state its logs share. Assigns one to a new partition.
-    pub fn of(&self, id: TopicPartition) -> (PathBuf, &Shared<E>) {
+    pub(crate) fn of(&self, id: TopicPartition) -> (PathBuf, &Shared<E>) {
         let at = self.place(id).unwrap_or_else(|| self.assign(id, &[]));
         (partition_dir(&self.dirs.all[at].path, id), self.shared(at))
     }
 
     /// Assigns a directory to a new partition, if possible one that has room.
-    pub async fn choose(&self, env: &E, id: TopicPartition) {
+    pub(crate) async fn choose(&self, env: &E, id: TopicPartition) {
         if self.place(id).is_some() {
             return;
         }
@@ -485,7 +485,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// Opens a partition's log. [`OpenError::Gone`] if it has no files, though an [`inventory`] lists it.
-    pub async fn open(
+    pub(crate) async fn open(
         &self,
         env: &E,
         id: TopicPartition,
@@ -527,7 +527,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// The inventories' knowledge of a partition's log.
-    pub async fn expected(&self, env: &E, id: TopicPartition) -> io::Result<Expected> {
+    pub(crate) async fn expected(&self, env: &E, id: TopicPartition) -> io::Result<Expected> {
         self.expected_by(env, id, &self.listed_in(env, id).await?).await
     }
 
@@ -547,7 +547,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// Stores a log's extent if it has changed, and says whether it had.
-    pub async fn store_extent(&self, env: &E, log: &Log<E>) -> bool {
+    pub(crate) async fn store_extent(&self, env: &E, log: &Log<E>) -> bool {
         let is_due = |at: &usize| !self.has_failed(*at) && self.extents[*at].changed(log).is_some();
         let Some(at) = self.place(log.identity()).filter(is_due) else { return false };
         // The last writes of closed logs run concurrently.
@@ -561,7 +561,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// Makes the stored extents of so many topics durable in each directory, `at_once` at a time.
-    pub async fn sync_extents(&self, env: &E, topics_max: usize, at_once: usize) {
+    pub(crate) async fn sync_extents(&self, env: &E, topics_max: usize, at_once: usize) {
         for (at, extents) in self.extents.iter().enumerate().filter(|(at, _)| !self.has_failed(*at))
         {
             let _turn = extents.background.take().await;
@@ -577,7 +577,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// Waits for the extents that are being stored. One could create the file of a deleted topic again.
-    pub async fn finish_extents(&self) {
+    pub(crate) async fn finish_extents(&self) {
         for (_, extents) in self.extents.iter().enumerate().filter(|(at, _)| !self.has_failed(*at))
         {
             drop(extents.background.take().await);
@@ -607,7 +607,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// Strikes a partition off all inventories: its files are given up. After an error it may still be listed.
-    pub async fn strike_off(&self, env: &E, id: TopicPartition) -> io::Result<()> {
+    pub(crate) async fn strike_off(&self, env: &E, id: TopicPartition) -> io::Result<()> {
         for (at, dir) in self.dirs.all.iter().enumerate().filter(|(at, _)| !self.has_failed(*at)) {
             self.checked(at, inventory::remove(env, self.shared(at), &dir.path, id).await)?;
         }
@@ -659,7 +659,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// Records that a partition is now in another directory.
-    pub fn relocate(&self, id: TopicPartition, to: usize) {
+    pub(crate) fn relocate(&self, id: TopicPartition, to: usize) {
         self.take(id);
         self.put(id, to);
     }
@@ -674,14 +674,14 @@ impl<E: Env> Stores<E> {
 
     /// Chooses the directory for a partition that is not here yet, so that a reassignment can name
     /// one.
-    pub fn prefer(&self, id: TopicPartition, to: usize) {
+    pub(crate) fn prefer(&self, id: TopicPartition, to: usize) {
         if self.place(id).is_none() {
             self.preferred.borrow_mut().insert(id, to);
         }
     }
 
     /// Records that a partition is no longer stored.
-    pub fn leave(&self, id: TopicPartition) {
+    pub(crate) fn leave(&self, id: TopicPartition) {
         self.take(id);
         if self.missed.borrow_mut().get_mut(&id).is_some_and(std::mem::take) {
             self.dirs.missed_ids().remove(&id);
@@ -690,7 +690,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// Forgets the remains of a deleted topic.
-    pub fn forget(&self, topic: TopicId) {
+    pub(crate) fn forget(&self, topic: TopicId) {
         let (first, last) = range_of(topic);
         self.extents.iter().for_each(|extents| extents.forget(first..=last));
         let mut all: Vec<_> = self.places.borrow().range(first..=last).map(|(id, _)| *id).collect();
@@ -701,7 +701,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// The first image of the cluster.
-    pub fn begin(&self, image: &Arc<Image>) {
+    pub(crate) fn begin(&self, image: &Arc<Image>) {
         if self.may_lack.get() && self.first.borrow().is_none() {
             *self.first.borrow_mut() = Some(image.clone());
         }
@@ -709,7 +709,7 @@ impl<E: Env> Stores<E> {
 
     /// Whether the copy of `me` seems lost with its directory: the partition existed before this
     /// start and is in none of the other directories.
-    pub fn is_missed(&self, id: TopicPartition, me: BrokerId) -> bool {
+    pub(crate) fn is_missed(&self, id: TopicPartition, me: BrokerId) -> bool {
         if let Some(missed) = self.missed.borrow().get(&id) {
             return *missed;
         }
@@ -724,14 +724,14 @@ impl<E: Env> Stores<E> {
     }
 
     /// The shard has opened its partitions, or found out why it cannot.
-    pub fn on_all_opened(&self) {
+    pub(crate) fn on_all_opened(&self) {
         if !self.has_looked.replace(true) {
             self.dirs.looked.fetch_add(1, Ordering::AcqRel);
         }
     }
 
     /// Whether [`Stores::on_all_opened`] has been called.
-    pub fn has_looked(&self) -> bool {
+    pub(crate) fn has_looked(&self) -> bool {
         self.has_looked.get()
     }
 
@@ -744,7 +744,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// The partitions that are gone with a directory that failed.
-    pub fn lose(&self, at: usize) -> Vec<TopicPartition> {
+    pub(crate) fn lose(&self, at: usize) -> Vec<TopicPartition> {
         let lost = self.placed_in(at);
         lost.iter().for_each(|id| self.miss(*id));
         lost

@@ -46,14 +46,14 @@ pub(crate) struct Loss {
 
 impl Loss {
     /// The name of its note.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         let [first, end] =
             [self.first, self.end].map(|it| it.map_or(String::new(), |it| it.value().to_string()));
         let cause = CAUSES.iter().find(|it| it.1 == self.cause).map_or("", |it| it.0);
         format!("{}.{}.{first}-{end}.{cause}", self.id.topic, self.id.partition)
     }
 
-    pub fn parse(name: &str) -> Option<Loss> {
+    pub(crate) fn parse(name: &str) -> Option<Loss> {
         let [topic, partition, offsets, cause] = name.split('.').collect::<Vec<_>>()[..] else {
             return None;
         };
@@ -70,7 +70,7 @@ impl Loss {
     }
 
     /// A sentence for operators, without its full stop.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let offsets = match (self.first, self.end) {
             (Some(first), Some(end)) => {
                 format!("the records at offsets {first} to {}", end.value().saturating_sub(1))
@@ -108,12 +108,12 @@ impl Losses {
     }
 
     /// Notes a loss in memory, until [`Losses::save`].
-    pub fn add(&self, loss: Loss) {
+    pub(crate) fn add(&self, loss: Loss) {
         self.unsaved().insert(loss);
     }
 
     /// Makes the notes durable in the log directory `data`. After a failure they stay in memory.
-    pub async fn save<E: Env>(&self, env: &E, data: &Path) {
+    pub(crate) async fn save<E: Env>(&self, env: &E, data: &Path) {
         let (losses, dir) = (self.unsaved().clone(), data.join(DIR));
         if losses.is_empty() {
             return;
@@ -139,7 +139,7 @@ impl Losses {
     }
 
     /// The notes in memory and in these log directories.
-    pub async fn all<E: Env>(&self, env: &E, dirs: &[&Path]) -> io::Result<BTreeSet<Loss>> {
+    pub(crate) async fn all<E: Env>(&self, env: &E, dirs: &[&Path]) -> io::Result<BTreeSet<Loss>> {
         let mut all = self.unsaved().clone();
         for data in dirs {
             match env.list(&data.join(DIR)).await {
@@ -151,7 +151,12 @@ impl Losses {
     }
 
     /// Removes notes from memory and from these log directories, durably.
-    pub async fn remove<E: Env>(&self, env: &E, dirs: &[&Path], losses: &[Loss]) -> io::Result<()> {
+    pub(crate) async fn remove<E: Env>(
+        &self,
+        env: &E,
+        dirs: &[&Path],
+        losses: &[Loss],
+    ) -> io::Result<()> {
         if losses.is_empty() {
             return Ok(());
         }

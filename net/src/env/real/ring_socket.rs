@@ -66,7 +66,7 @@ impl<G: Gathered> Posted for Post<G> {
 }
 
 impl RingSocket {
-    pub fn new(env: &RealEnv, stream: TcpStream) -> RingSocket {
+    pub(super) fn new(env: &RealEnv, stream: TcpStream) -> RingSocket {
         RingSocket {
             env: env.clone(),
             stream,
@@ -78,7 +78,7 @@ impl RingSocket {
         }
     }
 
-    pub async fn connect(env: &RealEnv, to: SocketAddr) -> io::Result<RingSocket> {
+    pub(super) async fn connect(env: &RealEnv, to: SocketAddr) -> io::Result<RingSocket> {
         let family = if to.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
         let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
         let this = RingSocket::new(env, socket(family, SockType::Stream, flags, None)?.into());
@@ -95,7 +95,7 @@ impl RingSocket {
     }
 
     /// Reads into memory that the ring cannot take: it only waits there.
-    pub async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
+    pub(super) async fn read(&self, into: &mut [u8]) -> io::Result<usize> {
         if !self.unclaimed.borrow().is_empty() {
             return self.unclaimed.borrow_mut().read(into);
         }
@@ -109,7 +109,11 @@ impl RingSocket {
         }
     }
 
-    pub async fn receive(&self, buffer: &mut Vec<u8>, range: Range<usize>) -> io::Result<usize> {
+    pub(super) async fn receive(
+        &self,
+        buffer: &mut Vec<u8>,
+        range: Range<usize>,
+    ) -> io::Result<usize> {
         if self.unclaimed.borrow().is_empty() {
             let keep = |bytes: &[u8]| self.unclaimed.borrow_mut().extend(bytes);
             let (socket, is_drained) = (self.stream.as_fd(), self.is_drained.get());
@@ -124,7 +128,11 @@ impl RingSocket {
 
     /// Sends all of `bytes` but the first `skip`.
     #[allow(unsafe_code)]
-    pub async fn send_all(self: Rc<Self>, bytes: impl Gathered, skip: usize) -> io::Result<()> {
+    pub(super) async fn send_all(
+        self: Rc<Self>,
+        bytes: impl Gathered,
+        skip: usize,
+    ) -> io::Result<()> {
         let (socket, parts) = (self.stream.as_fd(), slices_of(&bytes));
         let mut at = Cursor::new(&parts);
         at.advance(&parts, skip);
@@ -143,7 +151,7 @@ impl RingSocket {
     }
 
     /// See [`Stream::post`](crate::env::Stream::post).
-    pub fn post<G: Gathered>(self: &Rc<Self>, bytes: G) -> Result<(), G> {
+    pub(super) fn post<G: Gathered>(self: &Rc<Self>, bytes: G) -> Result<(), G> {
         if !self.is_flushed() {
             return Err(bytes);
         }
@@ -170,12 +178,12 @@ impl RingSocket {
 
     /// Whether the socket has all posted bytes.
     #[inline]
-    pub fn is_flushed(&self) -> bool {
+    pub(super) fn is_flushed(&self) -> bool {
         !self.is_posting() && self.failure.get().is_none()
     }
 
     /// Waits until it has.
-    pub async fn flush(&self) -> io::Result<()> {
+    pub(super) async fn flush(&self) -> io::Result<()> {
         if self.is_posting() {
             self.ring().hurry_posts();
             // This watch is never closed.
@@ -185,7 +193,7 @@ impl RingSocket {
     }
 
     /// Makes a post that is on its way fail, so that it gives up the descriptor.
-    pub fn abandon_post(&self) {
+    pub(super) fn abandon_post(&self) {
         if self.is_posting() {
             self.ring().hurry_posts();
             let _ = self.stream.shutdown(Shutdown::Both);
@@ -193,7 +201,7 @@ impl RingSocket {
     }
 
     /// Waits until a send is worth another attempt.
-    pub async fn writable(&self) -> io::Result<()> {
+    pub(super) async fn writable(&self) -> io::Result<()> {
         if self.ring().ready(self.stream.as_fd(), PollFlags::POLLOUT).await?.is_empty() {
             self.env.sleep_until(self.env.now().after(HALF_CLOSED_PAUSE)).await;
         }

@@ -80,14 +80,18 @@ pub(super) struct Cursor {
 
 impl Cursor {
     /// At the first byte.
-    pub fn new(parts: &[IoSlice<'_>]) -> Cursor {
+    pub(super) fn new(parts: &[IoSlice<'_>]) -> Cursor {
         let mut cursor = Cursor { part: 0, byte: 0 };
         cursor.advance(parts, 0);
         cursor
     }
 
     /// The next bytes, and at most so many.
-    pub fn window<'p>(&self, parts: &'p [IoSlice<'_>], mut bytes_max: usize) -> Vec<IoSlice<'p>> {
+    pub(super) fn window<'p>(
+        &self,
+        parts: &'p [IoSlice<'_>],
+        mut bytes_max: usize,
+    ) -> Vec<IoSlice<'p>> {
         let mut skip = self.byte;
         let take = |part: &'p IoSlice<'_>| {
             let (rest, room) = (&part[std::mem::take(&mut skip)..], bytes_max);
@@ -98,7 +102,7 @@ impl Cursor {
     }
 
     /// Moves on by `sent` bytes, and past empty parts.
-    pub fn advance(&mut self, parts: &[IoSlice<'_>], sent: usize) {
+    pub(super) fn advance(&mut self, parts: &[IoSlice<'_>], sent: usize) {
         self.byte += sent;
         while let Some(part) = parts.get(self.part)
             && self.byte >= part.len()

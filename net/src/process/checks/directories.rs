@@ -32,7 +32,7 @@ pub(crate) struct Directories {
 
 impl Directories {
     /// Locks and checks the directories, and records the run in them. Durable before this returns.
-    pub fn open(
+    pub(crate) fn open(
         config: &BrokerConfig,
         random: impl Fn() -> [u64; 2],
     ) -> Result<Directories, Failed> {
@@ -80,12 +80,12 @@ impl Directories {
     }
 
     /// The log directories that can be written. Never empty at the start.
-    pub fn usable(&self) -> Vec<PathBuf> {
+    pub(crate) fn usable(&self) -> Vec<PathBuf> {
         self.list.usable()
     }
 
     /// The directories as the shards see them, in the order of `log.dirs`.
-    pub fn for_shards(&self) -> LogDirs {
+    pub(crate) fn for_shards(&self) -> LogDirs {
         let mut dirs = self.list.for_shards();
         let home = self.metadata_home.as_deref();
         dirs.metadata_at =
@@ -96,12 +96,12 @@ impl Directories {
     }
 
     /// Notes that the controller has taken this run's registration.
-    pub fn registered(&mut self) -> io::Result<()> {
+    pub(crate) fn registered(&mut self) -> io::Result<()> {
         self.session.registered(self.list.lock())
     }
 
     /// The broker has joined its cluster, and has scanned the directories that came back.
-    pub fn ready(&mut self) -> Result<(), Failed> {
+    pub(crate) fn ready(&mut self) -> Result<(), Failed> {
         for dir in self.list.usable() {
             keep_identity(self.list.lock(), &dir, &self.identity)?;
         }
@@ -109,14 +109,14 @@ impl Directories {
     }
 
     /// Notes in the other directories that the device of the one at this place of `log.dirs` has failed.
-    pub fn fail(&mut self, at: usize) {
+    pub(crate) fn fail(&mut self, at: usize) {
         self.session.leave(self.list.path(at));
         self.list.fail(at);
     }
 
     /// The process ends because of a failed device: that of the metadata, or the last one. The failed directories get a
     /// mark of their own, because no other may be left to tell.
-    pub fn fail_node(&mut self, dirs: &LogDirs) {
+    pub(crate) fn fail_node(&mut self, dirs: &LogDirs) {
         dirs.metadata_at.into_iter().for_each(|at| self.fail(at));
         for (at, dir) in dirs.all.iter().enumerate() {
             if self.list.was_usable(at) && dirs.metadata_at.is_none_or(|holder| holder == at) {
@@ -126,7 +126,7 @@ impl Directories {
     }
 
     /// Records a clean stop. If the broker `is_whole`, it has rebuilt the partitions of missing directories.
-    pub fn end(mut self, is_whole: bool) -> Result<(), Box<dyn std::error::Error>> {
+    pub(crate) fn end(mut self, is_whole: bool) -> Result<(), Box<dyn std::error::Error>> {
         if is_whole {
             self.list.forget()?;
         }

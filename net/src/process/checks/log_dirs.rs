@@ -93,7 +93,10 @@ pub(super) struct DirList {
 impl DirList {
     /// Locks the directories, and compares them with the newest list. It changes no record. An unusable directory is
     /// logged and skipped, unless it is the only one that could hold the node's data.
-    pub fn read(paths: &[PathBuf], random: impl Fn() -> [u64; 2]) -> Result<DirList, Failed> {
+    pub(super) fn read(
+        paths: &[PathBuf],
+        random: impl Fn() -> [u64; 2],
+    ) -> Result<DirList, Failed> {
         let mut all = Vec::new();
         for path in paths {
             all.push(match Found::take(path) {
@@ -220,12 +223,12 @@ impl DirList {
     }
 
     /// Notes that the node has had partitions in a directory of which nothing else is known.
-    pub fn add_unknown(&mut self, random: [u64; 2]) {
+    pub(super) fn add_unknown(&mut self, random: [u64; 2]) {
         self.add_missing(DirectoryId::random(random), self.opened[0].path.clone());
     }
 
     /// Records the run `run` in all usable directories. `holder` has the metadata, or the link to it.
-    pub fn begin(&mut self, run: Incarnation, holder: Option<&Path>) -> Result<(), Failed> {
+    pub(super) fn begin(&mut self, run: Incarnation, holder: Option<&Path>) -> Result<(), Failed> {
         if !self.is_kept {
             return Ok(());
         }
@@ -277,37 +280,37 @@ impl DirList {
     }
 
     /// The paths of the directories that can be written.
-    pub fn usable(&self) -> Vec<PathBuf> {
+    pub(super) fn usable(&self) -> Vec<PathBuf> {
         self.working().map(|(path, _)| path.to_owned()).collect()
     }
 
     /// Whether the directory at this place of `log.dirs` could be used at the start.
-    pub fn was_usable(&self, at: usize) -> bool {
+    pub(super) fn was_usable(&self, at: usize) -> bool {
         self.opened[at].id.is_some()
     }
 
     /// The directory at this place of `log.dirs`.
-    pub fn path(&self, at: usize) -> &Path {
+    pub(super) fn path(&self, at: usize) -> &Path {
         &self.opened[at].path
     }
 
     /// One of the locks. All are held as long as this value lives.
-    pub fn lock(&self) -> &DataLock {
+    pub(super) fn lock(&self) -> &DataLock {
         self.opened.iter().find_map(|it| it.lock.as_ref()).expect("one directory was usable")
     }
 
     /// Whether no directory shows that a node has run there.
-    pub fn is_new(&self) -> bool {
+    pub(super) fn is_new(&self) -> bool {
         self.is_new
     }
 
     /// Whether a directory holds an older state than this broker has left there, and the controller does not know yet.
-    pub fn is_old(&self) -> bool {
+    pub(super) fn is_old(&self) -> bool {
         self.list.is_old
     }
 
     /// The usable directory with the newest session, or any usable one.
-    pub fn session_source(&self) -> PathBuf {
+    pub(super) fn session_source(&self) -> PathBuf {
         let mut usable = self.usable();
         let first = usable[0].clone();
         usable.retain(|dir| dir.join(SESSION_FILE).exists());
@@ -315,12 +318,12 @@ impl DirList {
     }
 
     /// The reason why `dir` cannot be used, if it is such a log directory.
-    pub fn take_error(&mut self, dir: &Path) -> Option<Failed> {
+    pub(super) fn take_error(&mut self, dir: &Path) -> Option<Failed> {
         self.opened.iter_mut().find(|it| is_same(&it.path, dir))?.error.take()
     }
 
     /// The path of the directory that had the metadata, if that directory is not in use now.
-    pub fn lost_holder(&self) -> Option<&Path> {
+    pub(super) fn lost_holder(&self) -> Option<&Path> {
         let id = self.list.metadata.filter(|id| !self.is_there(*id))?;
         self.list.dirs.iter().find(|it| it.id == id).map(|it| &*it.path)
     }
@@ -330,7 +333,7 @@ impl DirList {
     }
 
     /// All log directories, in the order of the settings.
-    pub fn for_shards(&self) -> LogDirs {
+    pub(super) fn for_shards(&self) -> LogDirs {
         let all = self.opened.iter().map(|opened| {
             let mut dir = LogDir::new(&opened.path, opened.id.is_none());
             dir.returns = opened.returns;
@@ -343,7 +346,7 @@ impl DirList {
     }
 
     /// The broker is ready: it has joined the cluster and scanned the directories that came back.
-    pub fn ready(&mut self) -> Result<(), Failed> {
+    pub(super) fn ready(&mut self) -> Result<(), Failed> {
         let mut has_changed = self.list.is_old;
         self.list.is_old = false;
         for listed in self.list.dirs.iter_mut().filter(|it| it.state == State::Missing) {
@@ -356,7 +359,7 @@ impl DirList {
     }
 
     /// Notes that the device of the directory at this place of `log.dirs` has failed.
-    pub fn fail(&mut self, at: usize) {
+    pub(super) fn fail(&mut self, at: usize) {
         let id = self.opened[at].id;
         for listed in self.list.dirs.iter_mut().filter(|listed| Some(listed.id) == id) {
             listed.state = State::Failed;
@@ -367,7 +370,7 @@ impl DirList {
     }
 
     /// The broker stops cleanly and lacks no partition: those of missing directories are rebuilt.
-    pub fn forget(&mut self) -> Result<(), Failed> {
+    pub(super) fn forget(&mut self) -> Result<(), Failed> {
         let before = self.list.dirs.clone();
         let is_kept = |it: &&Listed| it.state != State::Missing || self.is_there(it.id);
         self.list.dirs = before.iter().filter(is_kept).cloned().collect();

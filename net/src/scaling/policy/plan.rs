@@ -33,7 +33,7 @@ pub(super) struct Plan {
 
 impl Demand {
     /// If it `guesses`, a saturated shard counts for more than its load.
-    pub fn new(shards: &[ShardLoad], spread: usize, guesses: bool) -> Demand {
+    pub(super) fn new(shards: &[ShardLoad], spread: usize, guesses: bool) -> Demand {
         let (mut heavy, mut light) = (Vec::new(), Vec::new());
         for (at, shard) in shards.iter().enumerate() {
             let factor = if guesses && shard.load >= SATURATED { HIDDEN_DEMAND } else { 1.0 };
@@ -47,7 +47,7 @@ impl Demand {
 
     /// A plan that [fits](Plan::fits), or else the coolest. The heaviest partitions may get shards of their own, so
     /// that light work need not be spread thin to make room for them.
-    pub fn plan(&self, width: usize, limit: f64, slack: f64) -> Plan {
+    pub(super) fn plan(&self, width: usize, limit: f64, slack: f64) -> Plan {
         let alone = self.heavy.iter().filter(|(.., load)| *load >= limit / 2.0).count();
         let usual = if width == self.light.len() { self.spread } else { width };
         let mut best = self.spread_over(usual, width);
@@ -93,7 +93,7 @@ impl Demand {
     }
 
     /// The most that a plan relieves any of the `hot` shards by, without making another one hotter than that was.
-    pub fn relief(&self, plan: &Plan, hot: &[usize]) -> f64 {
+    pub(super) fn relief(&self, plan: &Plan, hot: &[usize]) -> f64 {
         let relief = |&at: &usize| {
             let takers = plan.places.values().filter(|(from, _)| *from == at).map(|(_, to)| *to);
             let worst = takers.chain([at]).map(|to| plan.shards[to].0).fold(0.0, f64::max);
@@ -112,7 +112,7 @@ impl Plan {
     }
 
     /// Whether each shard stays within `limit`, or within `slack` of its heaviest partition. Nothing divides that.
-    pub fn fits(&self, limit: f64, slack: f64) -> bool {
+    pub(super) fn fits(&self, limit: f64, slack: f64) -> bool {
         self.shards
             .iter()
             .all(|(all, heaviest)| *all <= limit || slack > 0.0 && *all <= heaviest + slack)
@@ -122,7 +122,7 @@ impl Plan {
         self.shards.iter().map(|(all, _)| *all).fold(0.0, f64::max)
     }
 
-    pub fn into_layout(self) -> Layout {
+    pub(super) fn into_layout(self) -> Layout {
         let apart = self.places.into_iter().map(|(id, (_, to))| (id, to));
         Layout {
             width: self.shards.len(),

@@ -33,7 +33,7 @@ impl Mean {
 
 impl Trend {
     /// Takes a sample. Once the level is known it `follows` only on demand, so that a slow drift counts as a change, too.
-    pub fn has_changed(
+    pub(super) fn has_changed(
         &mut self,
         load: f64,
         Tolerance(part, amount): Tolerance,

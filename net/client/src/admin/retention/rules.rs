@@ -53,11 +53,11 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    pub fn of_topic(name: &str, value: &str) -> Origin {
+    pub(super) fn of_topic(name: &str, value: &str) -> Origin {
         Origin { name: name.into(), value: value.into(), source: SOURCE_TOPIC }
     }
 
-    pub fn is_of_topic(&self) -> bool {
+    pub(super) fn is_of_topic(&self) -> bool {
         self.source == SOURCE_TOPIC
     }
 
@@ -118,7 +118,7 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    pub fn resolve(origins: &[Origin]) -> Result<Rules> {
+    pub(super) fn resolve(origins: &[Origin]) -> Result<Rules> {
         let mut values = LogOverrides::default();
         for setting in NAMES.into_iter().filter_map(config::setting) {
             let gives =
@@ -140,27 +140,27 @@ impl Rules {
     }
 
     /// The age at which records are deleted, in ms.
-    pub fn age_max(&self) -> Option<u64> {
+    pub(super) fn age_max(&self) -> Option<u64> {
         self.log.retention_ms.filter(|_| self.log.deletes)
     }
 
     /// Its limit of age, if that is lower than `before`.
-    pub fn lowered_age(&self, before: &Rules) -> Option<u64> {
+    pub(super) fn lowered_age(&self, before: &Rules) -> Option<u64> {
         lowered(before, self, Rules::age_max)
     }
 
     /// Its limit of a partition's bytes, if that is lower than `before`.
-    pub fn lowered_size(&self, before: &Rules) -> Option<u64> {
+    pub(super) fn lowered_size(&self, before: &Rules) -> Option<u64> {
         lowered(before, self, |it| it.log.retention_bytes.filter(|_| it.log.deletes))
     }
 
     /// The age at which records may be compacted, if that is lower than `before`.
-    pub fn lowered_compaction_lag(&self, before: &Rules) -> Option<u64> {
+    pub(super) fn lowered_compaction_lag(&self, before: &Rules) -> Option<u64> {
         lowered(before, self, |it| it.log.compacts.then_some(it.log.min_compaction_lag_ms))
     }
 
     /// Whether it may delete a record that `before` keeps.
-    pub fn is_stricter_than(&self, before: &Rules) -> bool {
+    pub(super) fn is_stricter_than(&self, before: &Rules) -> bool {
         let lowered = self.lowered_age(before).or(self.lowered_size(before));
         lowered.or(self.lowered_compaction_lag(before)).is_some()
             || before.is_tiered && !self.is_tiered
@@ -168,7 +168,7 @@ impl Rules {
     }
 
     /// A sentence for each limit that has become so low that it takes nearly all future records.
-    pub fn slips_since(&self, before: &Rules) -> Vec<String> {
+    pub(super) fn slips_since(&self, before: &Rules) -> Vec<String> {
         let mut slips = Vec::new();
         if let Some(ms) = self.lowered_age(before).filter(|ms| *ms < PLAUSIBLE_MS_MIN) {
             slips.push(format!(

@@ -22,12 +22,12 @@ pub(crate) struct Stored {
 
 impl<E: Env> Stores<E> {
     /// Whether the copy of `me` is in a directory that works, or has none yet.
-    pub fn is_sound(&self, id: TopicPartition, me: BrokerId) -> bool {
+    pub(crate) fn is_sound(&self, id: TopicPartition, me: BrokerId) -> bool {
         !self.is_missed(id, me) && self.place(id).is_none_or(|at| !self.has_failed(at))
     }
 
     /// Forgets a partition. It still counts for its directory.
-    pub fn detach(&self, id: TopicPartition) -> Stored {
+    pub(crate) fn detach(&self, id: TopicPartition) -> Stored {
         Stored {
             extent: self.place(id).and_then(|at| self.extents[at].take(id)),
             place: self.places.borrow_mut().remove(&id),
@@ -39,7 +39,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// Learns of a partition, which may be open.
-    pub fn attach(&self, id: TopicPartition, stored: Stored, is_open: bool) {
+    pub(crate) fn attach(&self, id: TopicPartition, stored: Stored, is_open: bool) {
         self.places.borrow_mut().extend(stored.place.map(|at| (id, at)));
         self.preferred.borrow_mut().extend(stored.preferred.map(|at| (id, at)));
         self.returned.borrow_mut().extend(stored.has_returned.then_some(id));
@@ -53,7 +53,7 @@ impl<E: Env> Stores<E> {
     }
 
     /// The partition's directory has failed while it was between two shards.
-    pub fn has_lost(&self, id: TopicPartition) -> bool {
+    pub(crate) fn has_lost(&self, id: TopicPartition) -> bool {
         let is_lost =
             self.place(id).is_some_and(|at| !self.dirs.is_vital(at) && self.has_failed(at));
         if is_lost {

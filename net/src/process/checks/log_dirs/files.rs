@@ -28,11 +28,11 @@ pub(super) enum State {
 
 impl State {
     /// Whether partitions of this directory may be missing.
-    pub fn is_missed(self) -> bool {
+    pub(super) fn is_missed(self) -> bool {
         matches!(self, State::Missing | State::Failed)
     }
 
-    pub fn has_failed(self) -> bool {
+    pub(super) fn has_failed(self) -> bool {
         matches!(self, State::Failed | State::Done)
     }
 }
