@@ -3,21 +3,21 @@
 //! [`observe`] reads a [`layout`], [`plan`] improves it, and [`execute`] makes the moves under a
 //! [`throttle`]. All state is in the cluster, so any run may be interrupted and repeated.
 
-pub mod continuous;
-pub mod drain;
-pub mod execute;
-pub mod layout;
-pub mod observe;
+pub(crate) mod continuous;
+pub(crate) mod drain;
+pub(crate) mod execute;
+pub(crate) mod layout;
+pub(crate) mod observe;
 pub(crate) mod orders;
-pub mod plan;
+pub(crate) mod plan;
 mod scales;
 #[cfg(test)]
 mod tests;
-pub mod throttle;
+pub(crate) mod throttle;
 
 /// The reason why a plan was not made, or not finished.
 #[derive(Debug, thiserror::Error)]
-pub enum BalanceError {
+pub(crate) enum BalanceError {
     /// A request failed.
     #[error(transparent)]
     Admin(#[from] client::admin::Error),

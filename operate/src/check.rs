@@ -8,27 +8,27 @@ use std::path::{Path, PathBuf};
 use config::BrokerConfig;
 use serde::Serialize;
 
-pub mod bucket;
+pub(crate) mod bucket;
 mod disks;
 mod flush;
-pub mod key_stores;
+pub(crate) mod key_stores;
 mod machine;
 mod probes;
 mod processors;
-pub mod security;
-pub mod settings;
+pub(crate) mod security;
+pub(crate) mod settings;
 mod start;
 mod system;
 #[cfg(test)]
 mod tests;
 
-pub use machine::Machine;
-pub use probes::Probes;
+pub(crate) use machine::Machine;
+pub(crate) use probes::Probes;
 
 /// How much a finding matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Level {
+pub(crate) enum Level {
     /// Nothing needs a change.
     Ok,
     /// [`Finding::fix`] has changed it.
@@ -43,7 +43,7 @@ pub enum Level {
 
 /// The findings about the settings, a log directory, or the whole machine.
 #[derive(Debug, Serialize)]
-pub struct Section {
+pub(crate) struct Section {
     /// The directory's path, `settings` or `machine`.
     pub subject: String,
     /// The findings, good ones included.
@@ -52,7 +52,7 @@ pub struct Section {
 
 /// The result of one check.
 #[derive(Debug, Serialize)]
-pub struct Finding {
+pub(crate) struct Finding {
     /// The name of the check.
     pub check: &'static str,
     /// How much it matters.
@@ -84,7 +84,7 @@ impl Finding {
     }
 
     /// Makes the writes. If one fails, the level stays and the text gives the error.
-    pub fn fix(&mut self, machine: &Machine) {
+    pub(crate) fn fix(&mut self, machine: &Machine) {
         let errors =
             self.writes.iter().filter_map(|(file, value)| machine.write(file, value).err());
         match errors.collect::<Vec<_>>().first() {
@@ -96,7 +96,7 @@ impl Finding {
 }
 
 /// Runs all checks and changes nothing. `is_installed`: the package's unit runs these settings.
-pub fn examine(
+pub(crate) fn examine(
     machine: &Machine,
     config: &BrokerConfig,
     probes: &Probes,

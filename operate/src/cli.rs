@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-pub mod connection;
-pub mod output;
-pub mod scrub;
+pub(crate) mod connection;
+pub(crate) mod output;
+pub(crate) mod scrub;
 mod settings;
 
 mod acl;

@@ -20,7 +20,7 @@ use crate::http::{Request, Response};
 use access::Identity;
 use view::Page;
 
-pub mod access;
+pub(crate) mod access;
 mod brokers;
 mod charts;
 mod cluster_traffic;
@@ -58,7 +58,7 @@ const ICON: &str = "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 18 18' 
     stroke='#3b82d9' stroke-width='2'><circle cx='9' cy='9' r='2.8'/><path d='M9 1l7 4v8l-7 4-7-4V5z'/></svg>";
 
 /// The console of one broker.
-pub struct Console {
+pub(crate) struct Console {
     node: Arc<Node>,
     may_write: bool,
     started: Instant,
@@ -86,7 +86,7 @@ type Route<T> = fn(&mut Visit<'_>) -> Result<T>;
 
 impl Console {
     /// The console for a listener on `address`; `None`: it is off.
-    pub fn new(node: &Arc<Node>, address: SocketAddr) -> Option<Console> {
+    pub(crate) fn new(node: &Arc<Node>, address: SocketAddr) -> Option<Console> {
         let mode = access::mode(&node.config, address.ip().is_loopback());
         let started = Instant::now();
         (mode != Mode::Off).then(|| Console {
@@ -101,7 +101,7 @@ impl Console {
     }
 
     /// Answers one request. It blocks while it asks the cluster.
-    pub fn answer(&self, request: &Request) -> Response {
+    pub(crate) fn answer(&self, request: &Request) -> Response {
         self.route(request)
             .unwrap_or_else(|error| self.failure(request, &error))
             .with("Content-Security-Policy", POLICY)

@@ -15,15 +15,15 @@ use security::Acceptor;
 mod hosts;
 mod limits;
 mod message;
-pub mod routes;
+pub(crate) mod routes;
 mod server;
 
-pub use hosts::Hosts;
-pub use message::{Request, Response};
+pub(crate) use hosts::Hosts;
+pub(crate) use message::{Request, Response};
 
 /// Serves on `address` until the process ends. Returns the bound address, with the actual port.
 /// It speaks only HTTPS if `acceptor` has TLS, and each connection gets the current certificate.
-pub fn serve(
+pub(crate) fn serve(
     address: SocketAddr,
     acceptor: Arc<Acceptor>,
     answer: impl Fn(&Request) -> Response + Send + Sync + 'static,

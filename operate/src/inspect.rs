@@ -9,9 +9,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-pub mod directory;
-pub mod names;
-pub mod scan;
+pub(crate) mod directory;
+pub(crate) mod names;
+pub(crate) mod scan;
 mod segment;
 #[cfg(test)]
 mod tests;

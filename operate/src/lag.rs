@@ -16,12 +16,12 @@ mod read;
 mod track;
 
 use rates::Counters;
-pub use rates::{SPAN_MS, Series};
-pub use track::{GroupLag, Point, ShareSample, TopicLag};
+pub(crate) use rates::{SPAN_MS, Series};
+pub(crate) use track::{GroupLag, Point, ShareSample, TopicLag};
 use track::{History, Stalls};
 
 /// The shortest pause between two samples.
-pub const INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 /// The longest pause. Below it, a pause lasts ten times as long as the sample before it took.
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The shortest pause between two samples that only [`record`] asks for: a usual scrape interval.
@@ -55,7 +55,7 @@ fn shared() -> MutexGuard<'static, Shared> {
 }
 
 /// A group's lag over time, the oldest point first. It is empty until the first sample is taken.
-pub fn history(node: &Arc<Node>, group: &str) -> Vec<Point> {
+pub(crate) fn history(node: &Arc<Node>, group: &str) -> Vec<Point> {
     let mut shared = running(node);
     shared.viewed = Some(Instant::now());
     let since = config::units::now() - SPAN_MS;
@@ -63,7 +63,7 @@ pub fn history(node: &Arc<Node>, group: &str) -> Vec<Point> {
 }
 
 /// A counter's growth per second over the last hour, by milliseconds since 1970.
-pub fn rates(node: &Arc<Node>, series: Series<'_>) -> Vec<(i64, f64)> {
+pub(crate) fn rates(node: &Arc<Node>, series: Series<'_>) -> Vec<(i64, f64)> {
     let mut shared = running(node);
     shared.viewed = Some(Instant::now());
     shared.counters.rates(series)
@@ -71,19 +71,19 @@ pub fn rates(node: &Arc<Node>, series: Series<'_>) -> Vec<(i64, f64)> {
 
 /// Keeps sampling all groups and topics from now on, at a lower rate while nobody looks. A call
 /// before the broker has registered starts no thread.
-pub fn record(node: &Arc<Node>) {
+pub(crate) fn record(node: &Arc<Node>) {
     running(node).background_due.get_or_insert_with(Instant::now);
 }
 
 /// The groups that this broker coordinated at the last sample; none without a recent sample.
-pub fn latest(node: &Arc<Node>) -> Arc<Vec<GroupLag>> {
+pub(crate) fn latest(node: &Arc<Node>) -> Arc<Vec<GroupLag>> {
     let mut shared = running(node);
     shared.scraped = Some(Instant::now());
     if is_within(shared.sampled, AGE_MAX) { shared.own.clone() } else { Arc::default() }
 }
 
 /// How many samples have failed, as a whole or for some group.
-pub fn failures() -> u64 {
+pub(crate) fn failures() -> u64 {
     shared().failures
 }
 

@@ -17,19 +17,21 @@
 //!
 //! `../package` has the unit, the container recipe and the StatefulSet.
 
-pub mod balance;
-pub mod check;
+#![deny(unreachable_pub)]
+
+mod balance;
+mod check;
 pub mod cli;
-pub mod console;
-pub mod http;
-pub mod inspect;
-pub mod lag;
-pub mod link;
+mod console;
+mod http;
+mod inspect;
+mod lag;
+mod link;
 pub mod markdown;
 pub mod metrics;
-pub mod node;
+mod node;
 mod own_target;
 mod saved_offsets;
 mod schemas;
-pub mod systemd;
-pub mod version;
+mod systemd;
+mod version;

@@ -22,7 +22,7 @@ mod acls;
 mod ends;
 mod groups;
 mod promote;
-pub mod topics;
+pub(crate) mod topics;
 
 /// The time between two looks at a promotion.
 const PROMOTION_TICK: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ const IMAGE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The way to a link's source for the link's author. It opens any file that the properties name, so a node must not
 /// call it.
-pub fn source_of(link: &Link) -> Result<Target> {
+pub(crate) fn source_of(link: &Link) -> Result<Target> {
     target(link, net::mirror::connector(&link.client.0))
 }
 
@@ -43,7 +43,7 @@ fn target(link: &Link, connector: Result<Connector, String>) -> Result<Target> {
 }
 
 /// Starts the thread that starts the others. It sleeps while there are no links, and ends with the process.
-pub fn start(node: &Arc<Node>) {
+pub(crate) fn start(node: &Arc<Node>) {
     let node = node.clone();
     spawn(move || {
         let (mut threads, mut seen) = (BTreeMap::<String, JoinHandle<()>>::new(), 0);

@@ -9,7 +9,7 @@ use crate::console::Console;
 use crate::http::{self, Hosts, routes};
 
 /// Starts them, and tells the init system how far the node is.
-pub struct Operated;
+pub(crate) struct Operated;
 
 impl Supervisor for Operated {
     fn starting(&self, node: &Arc<Node>) -> Result<Vec<String>, Stopped> {

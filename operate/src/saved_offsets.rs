@@ -32,7 +32,7 @@ struct Unfit(String);
 type Groups = BTreeMap<String, Vec<(i32, i64)>>;
 
 /// Starts the thread on a broker with a bucket. It ends with the process.
-pub fn start(node: &Arc<Node>) {
+pub(crate) fn start(node: &Arc<Node>) {
     if node.remote.bucket().is_none() {
         return;
     }

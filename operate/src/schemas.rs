@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use client::admin::Record;
 
-pub use registry::Registry;
+pub(crate) use registry::Registry;
 use registry::{Bundle, Format, Lookup};
 use worker::Worker;
 
@@ -19,14 +19,14 @@ mod avro;
 #[cfg(feature = "schemas")]
 mod protobuf;
 mod registry;
-pub mod worker;
+pub(crate) mod worker;
 
 /// Beyond this many schemas, a decoder forgets all and begins anew.
 const SCHEMAS_MAX: usize = 1_000;
 
 /// The name of a schema in its registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SchemaId {
+pub(crate) enum SchemaId {
     /// It stands before the payload, or in a header.
     Number(u32),
     /// It stands in a header.
@@ -47,7 +47,7 @@ impl fmt::Display for SchemaId {
 
 /// A key or a value as JSON.
 #[derive(Clone, Debug)]
-pub struct Decoded {
+pub(crate) struct Decoded {
     pub id: SchemaId,
     /// `Avro`, `Protobuf` or `JSON Schema`.
     pub format: &'static str,
@@ -57,7 +57,7 @@ pub struct Decoded {
 
 /// Why bytes that name a schema were not decoded.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub enum Undecoded {
+pub(crate) enum Undecoded {
     /// No schema can be had at the moment.
     #[error("the schema registry: {0}")]
     Registry(String),
@@ -70,10 +70,10 @@ pub enum Undecoded {
 }
 
 /// The outcome for one key or value; `None`: it names no schema.
-pub type Decoding = Option<Result<Decoded, Undecoded>>;
+pub(crate) type Decoding = Option<Result<Decoded, Undecoded>>;
 
 /// Decodes the records of one command or one page, and remembers their schemas.
-pub struct Decoder {
+pub(crate) struct Decoder {
     registry: Registry,
     schemas: BTreeMap<SchemaId, Result<Bundle, Undecoded>>,
     /// After one failure of the registry, no further record waits for it.
@@ -82,16 +82,16 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    pub fn new(registry: Registry) -> Decoder {
+    pub(crate) fn new(registry: Registry) -> Decoder {
         Decoder { registry, schemas: BTreeMap::new(), outage: None, worker: Worker::default() }
     }
 
-    pub fn key(&mut self, record: &Record) -> Decoding {
+    pub(crate) fn key(&mut self, record: &Record) -> Decoding {
         let (id, payload) = framed(record, "__key_schema_id", record.key.as_ref()?)?;
         Some(self.decode(id, &payload))
     }
 
-    pub fn value(&mut self, record: &Record) -> Decoding {
+    pub(crate) fn value(&mut self, record: &Record) -> Decoding {
         let (id, payload) = framed(record, "__value_schema_id", record.value.as_ref()?)?;
         Some(self.decode(id, &payload))
     }

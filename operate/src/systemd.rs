@@ -14,7 +14,7 @@ const START_WAIT_MAX: Duration = Duration::from_secs(5);
 static HAS_REPORTED: Mutex<bool> = Mutex::new(false);
 
 /// The settings are valid and the ports are bound. Fails if no thread can be started.
-pub fn starting(config: &BrokerConfig) -> std::io::Result<()> {
+pub(crate) fn starting(config: &BrokerConfig) -> std::io::Result<()> {
     let Some(cluster) = &config.cluster else { return Ok(()) };
     let voters: Vec<_> = cluster
         .voters
@@ -37,12 +37,12 @@ pub fn starting(config: &BrokerConfig) -> std::io::Result<()> {
 }
 
 /// The node serves.
-pub fn ready(config: &BrokerConfig) {
+pub(crate) fn ready(config: &BrokerConfig) {
     report(&[Ready, Status(&format!("Serving as node {}", config.node_id))]);
 }
 
 /// The node has begun to stop.
-pub fn stopping() {
+pub(crate) fn stopping() {
     report(&[Stopping, Status("Handing over partitions and flushing logs")]);
 }
 

@@ -23,7 +23,7 @@ const TICK: Duration = Duration::from_secs(1);
 const MOVES_LOGGED: usize = 20;
 
 /// Starts the thread. It ends with the process.
-pub fn start(node: &Arc<Node>) {
+pub(crate) fn start(node: &Arc<Node>) {
     let node = node.clone();
     if let Err(error) = std::thread::Builder::new().name("balance".into()).spawn(move || run(&node))
     {

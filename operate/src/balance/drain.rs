@@ -19,7 +19,7 @@ const LAG_RECORDS: i64 = 1_000;
 
 /// A reason not to stop the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Blocker {
+pub(crate) struct Blocker {
     /// The reason, and its remedy.
     pub why: String,
     /// Waiting does not help.
@@ -27,7 +27,7 @@ pub struct Blocker {
 }
 
 /// Plans to take all leadership from broker `id` and, with `replicas`, all its replicas.
-pub fn plan(mut layout: Layout, id: i32, replicas: bool) -> Plan {
+pub(crate) fn plan(mut layout: Layout, id: i32, replicas: bool) -> Plan {
     layout.brokers.entry(id).and_modify(|broker| broker.is_cordoned = true);
     let mut plan = Plan::new(layout);
     // With an endless threshold only the necessary moves are made.
@@ -39,7 +39,7 @@ pub fn plan(mut layout: Layout, id: i32, replicas: bool) -> Plan {
 }
 
 /// Plans to give broker `id` a share of the leaders: first of each topic, then of all together.
-pub fn plan_undo(mut layout: Layout, id: i32) -> Plan {
+pub(crate) fn plan_undo(mut layout: Layout, id: i32) -> Plan {
     layout.brokers.entry(id).and_modify(|broker| broker.is_cordoned = false);
     let mut plan = Plan::new(layout);
     for topic in plan.after.partitions.chunk_by_mut(|a, b| a.topic == b.topic) {
@@ -53,7 +53,7 @@ pub fn plan_undo(mut layout: Layout, id: i32) -> Plan {
 }
 
 /// The reason why a partition needs broker `id`. With `replicas`, any replica there is one.
-pub fn blocker(
+pub(crate) fn blocker(
     layout: &Layout,
     it: &Partition,
     id: i32,
@@ -112,7 +112,7 @@ fn absent(layout: &Layout, ids: &[i32]) -> String {
 }
 
 /// The reason why the quorum needs node `id`. Each voter comes with whether it keeps up.
-pub fn quorum_blocker(layout: &Layout, voters: &[(i32, bool)], id: i32) -> Option<Blocker> {
+pub(crate) fn quorum_blocker(layout: &Layout, voters: &[(i32, bool)], id: i32) -> Option<Blocker> {
     voters.iter().find(|voter| voter.0 == id)?;
     let is_drained = |id| layout.brokers.get(id).is_some_and(|broker| broker.is_cordoned);
     let gone = voters.iter().filter(|(one, keeps_up)| *one != id && (!keeps_up || is_drained(one)));
@@ -123,7 +123,7 @@ pub fn quorum_blocker(layout: &Layout, voters: &[(i32, bool)], id: i32) -> Optio
 }
 
 /// The reasons why broker `id` cannot lead again yet.
-pub fn arrears(layout: &Layout, id: i32) -> Vec<Blocker> {
+pub(crate) fn arrears(layout: &Layout, id: i32) -> Vec<Blocker> {
     let behind = layout.partitions.iter().filter(|it| it.on(id).is_some() && !it.isr.contains(&id));
     let reasons = match layout.brokers.contains_key(&id) {
         true => behind.map(|it| format!("{it} is not in sync on broker {id}")).collect(),
@@ -133,7 +133,7 @@ pub fn arrears(layout: &Layout, id: i32) -> Vec<Blocker> {
 }
 
 /// Sets or removes the mark on a broker that is up.
-pub fn mark(admin: &mut Admin, id: i32, is_drained: bool) -> Result<()> {
+pub(crate) fn mark(admin: &mut Admin, id: i32, is_drained: bool) -> Result<()> {
     let change = if is_drained { Alter::Set("*") } else { Alter::Delete };
     admin.alter_configs(&Resource::Broker(id), &[(CORDONED, change)])
 }
@@ -158,7 +158,7 @@ fn hidden_topic(admin: &mut Admin, layout: &Layout, id: i32) -> Result<Option<Bl
 }
 
 /// All reasons not to stop broker `id` of `layout`, the lasting ones first.
-pub fn blockers(
+pub(crate) fn blockers(
     admin: &mut Admin,
     layout: &Layout,
     id: i32,

@@ -14,12 +14,12 @@ use super::plan::{Move, Plan};
 use super::{BalanceError, observe, throttle};
 
 /// Most partitions in a wave that only changes leaders.
-pub const ELECTIONS_MAX: usize = 200;
+pub(crate) const ELECTIONS_MAX: usize = 200;
 /// A wave that gets no closer to its end for this long is cancelled.
-pub const STALL_MAX: Duration = Duration::from_secs(120);
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(120);
 
 /// One line for a move: `hits-3: brokers 1,2 → 4,2, leader 1 → 4, 1.2 GiB`.
-pub fn describe(plan: &Plan, step: Move<'_>) -> String {
+pub(crate) fn describe(plan: &Plan, step: Move<'_>) -> String {
     let list = |it: &Partition| Vec::from_iter(it.brokers().iter().map(i32::to_string)).join(",");
     let (from, to) = (list(step.from), list(step.to));
     let mut parts = Vec::from_iter((from != to).then(|| format!("brokers {from} → {to}")));
@@ -34,7 +34,7 @@ pub fn describe(plan: &Plan, step: Move<'_>) -> String {
 
 /// Splits a plan into waves that copy at most `moves_max` replicas, or one partition. Moves that
 /// copy nothing come first.
-pub fn waves(plan: &Plan, moves_max: usize) -> Vec<Vec<Move<'_>>> {
+pub(crate) fn waves(plan: &Plan, moves_max: usize) -> Vec<Vec<Move<'_>>> {
     let (light, heavy): (Vec<_>, Vec<_>) =
         plan.moves().into_iter().partition(|step| step.copies().count() == 0);
     let mut waves = Vec::from_iter(light.chunks(ELECTIONS_MAX).map(<[_]>::to_vec));
@@ -59,14 +59,14 @@ pub(super) struct Stall(Option<(u64, Duration)>);
 
 impl Stall {
     /// Whether `left` has reached no new low for [`STALL_MAX`].
-    pub fn at(&mut self, left: u64, now: Duration) -> bool {
+    pub(super) fn at(&mut self, left: u64, now: Duration) -> bool {
         let low = self.0.filter(|low| low.0 <= left).unwrap_or((left, now));
         now.saturating_sub(self.0.insert(low).1) > STALL_MAX
     }
 }
 
 /// Pauses between two looks at something that `began` earlier: briefly at first, at most 3 s.
-pub fn pause(began: Instant) {
+pub(crate) fn pause(began: Instant) {
     std::thread::sleep(
         (began.elapsed() / 4).clamp(Duration::from_millis(50), Duration::from_secs(3)),
     );
@@ -74,7 +74,7 @@ pub fn pause(began: Instant) {
 
 /// Runs one wave to its end, and tells `progress` how many of its bytes are copied. It does not start
 /// if the plan is out of date or, where it `needs_health`, if the cluster has any trouble.
-pub fn wave(
+pub(crate) fn wave(
     admin: &mut Admin,
     (plan, wave): (&Plan, &[Move<'_>]),
     config: &BalanceConfig,
@@ -182,7 +182,7 @@ fn finish(
 }
 
 /// Ends the reassignment of a partition and its moves between directories, if there are any.
-pub fn cancel(admin: &mut Admin, now: &Layout, it: &Partition) -> Result<(), BalanceError> {
+pub(crate) fn cancel(admin: &mut Admin, now: &Layout, it: &Partition) -> Result<(), BalanceError> {
     for (one, disk) in it.replicas.iter().filter_map(|one| Some((one, now.disk(*one)?))) {
         to_dir(admin, it, one.broker, &disk.path)?;
     }

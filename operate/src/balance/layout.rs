@@ -8,7 +8,7 @@ use config::admin::BalanceConfig;
 
 /// No move fills a disk beyond this, in percent of its volume (`balance.fill.percent.max`, `--fill-max`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FillMax(pub u8);
+pub(crate) struct FillMax(pub u8);
 
 impl Default for FillMax {
     fn default() -> FillMax {
@@ -24,7 +24,7 @@ impl fmt::Display for FillMax {
 
 /// Brokers and partitions at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Layout {
+pub(crate) struct Layout {
     /// The brokers that answer, by id.
     pub brokers: BTreeMap<i32, Broker>,
     /// All partitions, sorted by topic and index.
@@ -35,7 +35,7 @@ pub struct Layout {
 
 /// A broker that answers.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Broker {
+pub(crate) struct Broker {
     /// `broker.rack`. Brokers without one count as one rack.
     pub rack: Option<String>,
     /// It is drained (`cordoned.log.dirs=*`, KIP-1066): it gets no replica and no leadership.
@@ -46,7 +46,7 @@ pub struct Broker {
 
 /// A log directory.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Disk {
+pub(crate) struct Disk {
     /// Its absolute path.
     pub path: String,
     /// Bytes of its volume; 0 if the broker does not tell (before KIP-827).
@@ -57,19 +57,19 @@ pub struct Disk {
 
 impl Disk {
     /// The part that is taken, from 0 to 1.
-    pub fn fill(&self) -> f64 {
+    pub(crate) fn fill(&self) -> f64 {
         self.used as f64 / self.total.max(1) as f64
     }
 
     /// Bytes that may move here. A disk of unknown size takes none.
-    pub fn room(&self, max: FillMax) -> u64 {
+    pub(crate) fn room(&self, max: FillMax) -> u64 {
         (self.total / 100 * u64::from(max.0)).saturating_sub(self.used)
     }
 }
 
 /// The place of one copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Replica {
+pub(crate) struct Replica {
     /// The broker's id.
     pub broker: i32,
     /// An index into [`Broker::disks`]; `None`: the broker reports no copy.
@@ -78,7 +78,7 @@ pub struct Replica {
 
 /// A partition.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Partition {
+pub(crate) struct Partition {
     /// Its topic's name.
     pub topic: String,
     /// Its number.
@@ -101,17 +101,17 @@ pub struct Partition {
 
 impl Partition {
     /// Its name in requests.
-    pub fn id(&self) -> TopicPartition {
+    pub(crate) fn id(&self) -> TopicPartition {
         TopicPartition::new(&self.topic, self.index)
     }
 
     /// The brokers of its replicas, in order.
-    pub fn brokers(&self) -> Vec<i32> {
+    pub(crate) fn brokers(&self) -> Vec<i32> {
         self.replicas.iter().map(|replica| replica.broker).collect()
     }
 
     /// Its replica on a broker.
-    pub fn on(&self, broker: i32) -> Option<Replica> {
+    pub(crate) fn on(&self, broker: i32) -> Option<Replica> {
         self.replicas.iter().copied().find(|replica| replica.broker == broker)
     }
 }
@@ -124,7 +124,7 @@ impl fmt::Display for Partition {
 
 /// A broker's part of the whole.
 #[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
-pub struct Share {
+pub(crate) struct Share {
     /// How many replicas it holds.
     pub replicas: usize,
     /// Their bytes.
@@ -137,32 +137,32 @@ pub struct Share {
 
 impl Layout {
     /// The position of a partition in [`Layout::partitions`].
-    pub fn position(&self, topic: &str, index: i32) -> Option<usize> {
+    pub(crate) fn position(&self, topic: &str, index: i32) -> Option<usize> {
         self.partitions.binary_search_by(|it| (&*it.topic, it.index).cmp(&(topic, index))).ok()
     }
 
     /// The state here of a partition from another layout.
-    pub fn find(&self, other: &Partition) -> Option<&Partition> {
+    pub(crate) fn find(&self, other: &Partition) -> Option<&Partition> {
         self.partitions.get(self.position(&other.topic, other.index)?)
     }
 
     /// The directory of a replica.
-    pub fn disk(&self, replica: Replica) -> Option<&Disk> {
+    pub(crate) fn disk(&self, replica: Replica) -> Option<&Disk> {
         self.brokers.get(&replica.broker)?.disks.get(replica.disk?)
     }
 
     /// Whether a broker answers and is not drained.
-    pub fn is_open(&self, id: i32) -> bool {
+    pub(crate) fn is_open(&self, id: i32) -> bool {
         self.brokers.get(&id).is_some_and(|broker| !broker.is_cordoned)
     }
 
     /// The brokers that answer and are not drained.
-    pub fn open(&self) -> Vec<i32> {
+    pub(crate) fn open(&self) -> Vec<i32> {
         self.brokers.keys().copied().filter(|id| self.is_open(*id)).collect()
     }
 
     /// A broker's part of the whole.
-    pub fn share(&self, id: i32) -> Share {
+    pub(crate) fn share(&self, id: i32) -> Share {
         let mut share = Share::default();
         for partition in self.partitions.iter().filter(|it| it.on(id).is_some()) {
             share.replicas += 1;
@@ -176,7 +176,7 @@ impl Layout {
     }
 
     /// The first reason not to balance now.
-    pub fn trouble(&self) -> Option<String> {
+    pub(crate) fn trouble(&self) -> Option<String> {
         self.partitions.iter().find_map(|it| {
             let brokers = it.brokers();
             if let Some(id) = brokers.iter().find(|id| !self.brokers.contains_key(id)) {

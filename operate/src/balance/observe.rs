@@ -7,7 +7,7 @@ use client::admin::{Admin, Each, Error, LogDir, OffsetSpec, Result, TopicPartiti
 use super::layout::{Broker, Disk, Layout, Partition, Replica};
 
 /// The cluster now, without loads. A broker that does not respond counts as down.
-pub fn layout(admin: &mut Admin) -> Result<Layout> {
+pub(crate) fn layout(admin: &mut Admin) -> Result<Layout> {
     // A partition in a reassignment lists too many replicas. So ask both before and after.
     let (earlier, topics, later) =
         (admin.reassignments()?, admin.topics()?, admin.reassignments()?);
@@ -79,17 +79,17 @@ fn add_broker(
 
 /// The high watermarks at one moment.
 #[derive(Debug)]
-pub struct Sample(Each<TopicPartition, i64>, Instant);
+pub(crate) struct Sample(Each<TopicPartition, i64>, Instant);
 
 impl Sample {
     /// Asks the leaders of all partitions.
-    pub fn take(admin: &mut Admin, layout: &Layout) -> Result<Sample> {
+    pub(crate) fn take(admin: &mut Admin, layout: &Layout) -> Result<Sample> {
         let ids = Vec::from_iter(layout.partitions.iter().map(Partition::id));
         Ok(Sample(admin.offsets(&ids, OffsetSpec::Latest)?, Instant::now()))
     }
 
     /// Sets each load to the growth since an `earlier` sample. A partition that one lacks has none.
-    pub fn fill_loads(&self, earlier: &Sample, layout: &mut Layout) {
+    pub(crate) fn fill_loads(&self, earlier: &Sample, layout: &mut Layout) {
         let seconds = self.1.duration_since(earlier.1).as_secs_f64().max(0.001);
         for it in &mut layout.partitions {
             if let (Some(Ok(now)), Some(Ok(then))) = (self.0.get(&it.id()), earlier.0.get(&it.id()))

@@ -23,7 +23,7 @@ pub(crate) struct Orders(BTreeMap<String, Vec<Vec<i32>>>);
 
 impl Orders {
     /// The orders of the partitions on broker `id`. Those that `earlier` drains have changed are taken from there.
-    pub fn before_drain(layout: &Layout, id: i32, earlier: &[Orders]) -> Orders {
+    pub(crate) fn before_drain(layout: &Layout, id: i32, earlier: &[Orders]) -> Orders {
         let mut orders = Orders::default();
         for it in layout.partitions.iter().filter(|it| it.on(id).is_some()) {
             let Ok(index) = usize::try_from(it.index) else { continue };
@@ -44,7 +44,7 @@ impl Orders {
     }
 
     /// Plans to bring them back, once broker `id` is no longer drained. Other drained brokers stay last.
-    pub fn plan_undo(&self, mut layout: Layout, id: i32) -> Plan {
+    pub(crate) fn plan_undo(&self, mut layout: Layout, id: i32) -> Plan {
         layout.brokers.entry(id).and_modify(|broker| broker.is_cordoned = false);
         let mut plan = Plan::new(layout);
         let before = &plan.before;
@@ -75,13 +75,13 @@ impl Orders {
     }
 
     /// The orders that broker `id` keeps, if any.
-    pub fn load(admin: &mut Admin, id: i32) -> Result<Option<Orders>> {
+    pub(crate) fn load(admin: &mut Admin, id: i32) -> Result<Option<Orders>> {
         let configs = only(admin.configs_of(&[Resource::Broker(id)], Some(&[DRAINED_ORDERS]))?)?;
         Ok(configs.first().and_then(|it| Orders::decode(it.value.as_ref()?)))
     }
 
     /// Whether broker `id` knows the setting, which came with its byte counts. Kafka would store it, and never show it.
-    pub fn can_keep(admin: &mut Admin, id: i32) -> Result<bool> {
+    pub(crate) fn can_keep(admin: &mut Admin, id: i32) -> Result<bool> {
         match admin.client_bytes(id) {
             Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => Ok(false),
             counts => counts.map(|it| it.is_some()),
@@ -89,7 +89,7 @@ impl Orders {
     }
 
     /// Has broker `id` keep the present orders.
-    pub fn save(admin: &mut Admin, layout: &Layout, id: i32) -> Result<()> {
+    pub(crate) fn save(admin: &mut Admin, layout: &Layout, id: i32) -> Result<()> {
         let drained = layout.brokers.iter().filter(|(_, broker)| broker.is_cordoned);
         let earlier = drained
             .filter(|it| *it.0 != id)
@@ -100,7 +100,7 @@ impl Orders {
     }
 
     /// Has broker `id` forget them.
-    pub fn forget(admin: &mut Admin, id: i32) -> Result<()> {
+    pub(crate) fn forget(admin: &mut Admin, id: i32) -> Result<()> {
         admin.alter_configs(&Resource::Broker(id), &[(DRAINED_ORDERS, Alter::Delete)])
     }
 }

@@ -21,7 +21,7 @@ const PASSES: [(bool, usize); 2] = [(true, 8), (false, 24)];
 
 /// A layout, and the one that is to follow it. Both list the same brokers and partitions.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The cluster as it is.
     pub before: Layout,
     /// The cluster as it will be.
@@ -32,7 +32,7 @@ pub struct Plan {
 
 /// The change of one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct Move<'p> {
+pub(crate) struct Move<'p> {
     /// The partition as it is.
     pub from: &'p Partition,
     /// The partition as it will be.
@@ -41,25 +41,25 @@ pub struct Move<'p> {
 
 impl Move<'_> {
     /// The replicas that have to be copied: to another broker or to another disk.
-    pub fn copies(&self) -> impl Iterator<Item = Replica> {
+    pub(crate) fn copies(&self) -> impl Iterator<Item = Replica> {
         self.to.replicas.iter().copied().filter(|it| !self.from.replicas.contains(it))
     }
 
     /// Bytes to copy.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.to.bytes.saturating_mul(self.copies().count() as u64)
     }
 }
 
 impl Plan {
     /// A plan that changes nothing yet.
-    pub fn new(layout: Layout) -> Plan {
+    pub(crate) fn new(layout: Layout) -> Plan {
         Plan { after: layout.clone(), before: layout, arriving: BTreeMap::new() }
     }
 
     /// Spreads replicas, then disks, leaders and their successors of a healthy cluster. A broker or disk within
     /// `threshold_percent` of the mean causes no move. Drained brokers keep their replicas.
-    pub fn balance(layout: Layout, threshold_percent: u32) -> Plan {
+    pub(crate) fn balance(layout: Layout, threshold_percent: u32) -> Plan {
         let (mut plan, threshold) = (Plan::new(layout), f64::from(threshold_percent) / 100.0);
         let open = plan.before.open();
         plan.spread_replicas(threshold, |id| open.contains(&id));
@@ -70,7 +70,7 @@ impl Plan {
     }
 
     /// The partitions that change.
-    pub fn moves(&self) -> Vec<Move<'_>> {
+    pub(crate) fn moves(&self) -> Vec<Move<'_>> {
         let pairs = self.before.partitions.iter().zip(&self.after.partitions);
         let changed = pairs.filter(|(a, b)| a.replicas != b.replicas || a.leader != b.leader);
         changed.map(|(from, to)| Move { from, to }).collect()
@@ -92,7 +92,7 @@ impl Plan {
     }
 
     /// Moves replicas of the brokers that `gives` names. A broker that is not open gives all it can.
-    pub fn spread_replicas(&mut self, threshold: f64, gives: impl Fn(i32) -> bool) {
+    pub(crate) fn spread_replicas(&mut self, threshold: f64, gives: impl Fn(i32) -> bool) {
         let all = self.after.partitions.iter();
         let all = all.flat_map(|it| it.replicas.iter().map(|one| (one.broker, it.bytes as f64)));
         let mut scales = Scales::new(&self.after.open(), all, BYTES_FLOOR, threshold);
@@ -143,7 +143,7 @@ impl Plan {
 
     /// Chooses the leaders of the partitions that `concerns` names, among open brokers in sync. The
     /// leader becomes the preferred one, and drained brokers go last: so it stays that way.
-    pub fn spread_leaders(&mut self, threshold: f64, concerns: impl Fn(&Partition) -> bool) {
+    pub(crate) fn spread_leaders(&mut self, threshold: f64, concerns: impl Fn(&Partition) -> bool) {
         let open = self.after.open();
         let can_lead = |it: &Partition, id| it.isr.contains(&id) && open.contains(&id);
         let is_free = |it: &Partition| concerns(it) && !it.is_moving && it.leader.is_some();
@@ -167,7 +167,7 @@ impl Plan {
 
     /// Puts the partition at `at` on `brokers`, the leader first, as an operator asks. This may change
     /// its replication factor and its racks. Fails if a new broker cannot take it.
-    pub fn assign(&mut self, at: usize, brokers: &[i32]) -> Result<(), String> {
+    pub(crate) fn assign(&mut self, at: usize, brokers: &[i32]) -> Result<(), String> {
         let mut replicas = Vec::new();
         for (slot, &id) in brokers.iter().enumerate() {
             let is_new = self.before.partitions[at].on(id).is_none();
@@ -189,7 +189,7 @@ impl Plan {
 
     /// Puts the copy that `broker` has of the partition at `at` into the directory `path`. Fails if
     /// there is no such copy or directory, or no room.
-    pub fn assign_dir(&mut self, at: usize, broker: i32, path: &str) -> Result<(), String> {
+    pub(crate) fn assign_dir(&mut self, at: usize, broker: i32, path: &str) -> Result<(), String> {
         let it = &self.before.partitions[at];
         let slot = it.replicas.iter().position(|one| one.broker == broker);
         let slot = slot.ok_or_else(|| format!("its brokers are {:?}", it.brokers()))?;

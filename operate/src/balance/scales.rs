@@ -18,7 +18,7 @@ pub(super) struct Scales {
 impl Scales {
     /// Weighs `items`, each a broker and an amount. Amounts count for less where their mean per broker
     /// is below `floor`. `threshold` is a fraction of the mean.
-    pub fn new(
+    pub(super) fn new(
         open: &[i32],
         items: impl Iterator<Item = (i32, f64)>,
         floor: f64,
@@ -49,7 +49,7 @@ impl Scales {
     }
 
     /// Books a move that has another purpose, if it takes neither open broker further than half the threshold from the mean.
-    pub fn shift_if_even(&mut self, from: i32, to: i32, amount: f64) -> bool {
+    pub(super) fn shift_if_even(&mut self, from: i32, to: i32, amount: f64) -> bool {
         let weight = self.weight(amount);
         let stays = |broker, sign: f64| {
             self.pans.get(&broker).is_some_and(|(sum, _)| {
@@ -68,7 +68,7 @@ impl Scales {
     /// Finds the best broker for an item among those `allowed`, and books the move. An item on a broker
     /// that is not open always moves, any other only for a gain. A `direct` move goes from above the
     /// mean to below it.
-    pub fn shift(
+    pub(super) fn shift(
         &mut self,
         (from, amount): (i32, f64),
         direct: bool,

@@ -54,7 +54,7 @@ fn alter(admin: &mut Admin, resource: &Resource, values: &[(&str, String)]) -> R
 }
 
 /// Throttles the copies of a wave to `rate` bytes per second and broker, give or take 10,000.
-pub fn set(admin: &mut Admin, layout: &Layout, wave: &[Move<'_>], rate: u64) -> Result<()> {
+pub(crate) fn set(admin: &mut Admin, layout: &Layout, wave: &[Move<'_>], rate: u64) -> Result<()> {
     let mut lists: BTreeMap<Resource, [Vec<String>; 2]> = BTreeMap::new();
     let mut brokers = BTreeSet::new();
     for step in wave.iter().filter(|step| step.copies().count() > 0) {
@@ -91,7 +91,7 @@ pub fn set(admin: &mut Admin, layout: &Layout, wave: &[Move<'_>], rate: u64) -> 
 
 /// Takes back the throttles of this run and of interrupted ones, unless their topics still move.
 /// Returns whether they do.
-pub fn restore(admin: &mut Admin, now: &Layout) -> Result<bool> {
+pub(crate) fn restore(admin: &mut Admin, now: &Layout) -> Result<bool> {
     let mut moving: BTreeMap<Resource, bool> =
         now.brokers.keys().map(|id| (Resource::Broker(*id), false)).collect();
     for topic in now.partitions.chunk_by(|a, b| a.topic == b.topic) {

@@ -8,7 +8,7 @@ use tiering::bucket::{Cause, Fault, Location, exercise};
 use super::{Finding, Level, Section};
 
 /// Puts, gets, lists and deletes one small object.
-pub fn examine(config: &BucketConfig) -> Section {
+pub(crate) fn examine(config: &BucketConfig) -> Section {
     let opened = config.location.open().map_err(|why| Fault::new(Cause::Refused, why));
     let tried =
         opened.and_then(|it| exercise(&*it, &config.prefix, RandomState::new().hash_one(0)));

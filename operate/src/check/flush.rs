@@ -40,7 +40,7 @@ pub(super) struct Flushes {
 
 impl Flushes {
     /// Overwrites one block of a nameless file in `dir`, so that no flush waits for an allocation.
-    pub fn measure(dir: &Path) -> io::Result<Flushes> {
+    pub(super) fn measure(dir: &Path) -> io::Result<Flushes> {
         let file = tempfile::tempfile_in(dir)?;
         let flush = |fill: u8| {
             let begun = Instant::now();
@@ -58,7 +58,7 @@ impl Flushes {
     }
 
     /// Compares the times with those that the medium can reach.
-    pub fn finding(self, medium: Medium) -> Finding {
+    pub(super) fn finding(self, medium: Medium) -> Finding {
         let Flushes { count, median, longest } = self;
         let found = |level, verdict: &str| {
             let text = format!("Median {median:.1?}, longest of {count}: {longest:.1?}. {verdict}");

@@ -5,7 +5,7 @@ use config::BrokerConfig;
 use super::{Finding, Level, Section};
 
 /// `None` if no listener has TLS.
-pub fn examine(config: &BrokerConfig) -> Option<Section> {
+pub(crate) fn examine(config: &BrokerConfig) -> Option<Section> {
     // Dynamic settings may have replaced the files that the configuration names.
     let (level, unless) = match net::process::has_dynamic_stores(config) {
         true => (Level::Warning, ", unless its dynamic settings name other stores"),

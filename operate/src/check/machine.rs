@@ -9,7 +9,7 @@ pub(super) const LAYERS_MAX: usize = 8;
 
 /// A machine, by the absolute path of its root directory. The path has no symbolic links.
 #[derive(Debug)]
-pub struct Machine(pub PathBuf);
+pub(crate) struct Machine(pub PathBuf);
 
 /// A line of `mountinfo`.
 pub(super) struct Mount {
@@ -32,12 +32,12 @@ pub(super) struct Device {
 
 impl Device {
     /// The path of one of its attributes.
-    pub fn file(&self, name: &str) -> String {
+    pub(super) fn file(&self, name: &str) -> String {
         format!("/sys/block/{}/{name}", self.name)
     }
 
     /// This device and all below it, each once.
-    pub fn stack(&self) -> Vec<&Device> {
+    pub(super) fn stack(&self) -> Vec<&Device> {
         let mut all = vec![self];
         for device in self.below.iter().flat_map(Device::stack) {
             if all.iter().all(|known| known.name != device.name) {

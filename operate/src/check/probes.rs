@@ -16,7 +16,7 @@ use super::flush::Flushes;
 
 /// The measurements for a node's settings.
 #[derive(Debug)]
-pub struct Probes {
+pub(crate) struct Probes {
     pub(super) dirs: Vec<Dir>,
     pub(super) shards: usize,
     /// The reason why a node would not start on io_uring.
@@ -42,7 +42,7 @@ pub(super) struct Dir {
 
 impl Probes {
     /// Takes about a second for each log directory. It leaves no file, and a node may run meanwhile.
-    pub fn take(config: &BrokerConfig) -> Probes {
+    pub(crate) fn take(config: &BrokerConfig) -> Probes {
         let shards = net::process::shards::count(config);
         let ntp =
             Command::new("timedatectl").args(["show", "--value", "-pNTPSynchronized"]).output();

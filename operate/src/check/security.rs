@@ -22,7 +22,7 @@ const RENEW_DAYS: i64 = 30;
 
 /// The result of the check.
 #[derive(Debug, Default)]
-pub struct Report {
+pub(crate) struct Report {
     /// The text to print.
     pub text: String,
     /// How many findings leave the node open to other machines, or keep it from working.
@@ -31,7 +31,7 @@ pub struct Report {
 }
 
 /// Checks the settings at the time `now`, in seconds since 1970.
-pub fn run(resolved: &Resolved, now: i64) -> Report {
+pub(crate) fn run(resolved: &Resolved, now: i64) -> Report {
     let (config, mut report) = (&resolved.config, Report::default());
     let (settings, cluster) = (&config.security, config.cluster.as_ref());
     let control = config::listeners::of_controller(config);

@@ -10,7 +10,7 @@ use super::{Finding, Level, Section};
 const LINE_CHARS_MAX: usize = 90;
 
 /// The findings about the given settings. There are none if nothing was given.
-pub fn examine(review: &Review, problems: &[Problem]) -> Section {
+pub(crate) fn examine(review: &Review, problems: &[Problem]) -> Section {
     let applied = lines(&review.applied).map(|line| Finding::new("applies", Level::Ok, line));
     let ignored = lines(&review.ignored).map(|line| Finding::new("ignored", Level::Note, line));
     let warnings = review.warnings.iter().map(|it| Finding::new("differs", Level::Warning, it));

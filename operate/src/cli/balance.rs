@@ -122,12 +122,12 @@ impl MoveOne {
 
 impl Pace {
     /// The cluster now, with the operator's limit for its disks.
-    pub fn layout(&self, admin: &mut Admin) -> Outcome<Layout> {
+    pub(super) fn layout(&self, admin: &mut Admin) -> Outcome<Layout> {
         Ok(Layout { fill_max: FillMax(self.fill_max), ..observe::layout(admin)? })
     }
 
     /// Waits for the wave of an interrupted run, and takes back its throttles.
-    pub fn resume(&self, admin: &mut Admin) -> Outcome<Layout> {
+    pub(super) fn resume(&self, admin: &mut Admin) -> Outcome<Layout> {
         let (began, mut has_told) = (Instant::now(), false);
         output::progress("waiting", |_| {
             loop {
@@ -147,7 +147,7 @@ impl Pace {
     }
 
     /// Shows a plan, asks, and executes it.
-    pub fn offer(
+    pub(super) fn offer(
         &self,
         connection: &Connection,
         admin: &mut Admin,
@@ -165,7 +165,7 @@ impl Pace {
     }
 
     /// Runs all waves of a plan, with a progress bar.
-    pub fn execute(
+    pub(super) fn execute(
         &self,
         admin: &mut Admin,
         plan: &Plan,

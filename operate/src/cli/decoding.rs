@@ -26,7 +26,7 @@ pub(super) struct SchemaFlags {
 
 impl SchemaFlags {
     /// The decoder that they ask for, if any.
-    pub fn open(&self, connection: &Connection) -> Outcome<Option<Schemas>> {
+    pub(super) fn open(&self, connection: &Connection) -> Outcome<Option<Schemas>> {
         if !self.decode && self.schema_registry.is_none() {
             return Ok(None);
         }
@@ -51,7 +51,7 @@ impl std::fmt::Debug for Schemas {
 
 impl Schemas {
     /// The record with JSON in the place of each key and value that has a schema.
-    pub fn replace(&self, id: &TopicPartition, mut record: Record) -> Outcome<Record> {
+    pub(super) fn replace(&self, id: &TopicPartition, mut record: Record) -> Outcome<Record> {
         let [key, value] = self.decode(id, &record)?;
         record.key = key.map(|it| it.json.into()).or(record.key);
         record.value = value.map(|it| it.json.into()).or(record.value);
@@ -59,7 +59,7 @@ impl Schemas {
     }
 
     /// The record as one object. A decoded key or value stands in it as JSON, beside the name of its schema.
-    pub fn json(&self, id: &TopicPartition, record: Record) -> Outcome<String> {
+    pub(super) fn json(&self, id: &TopicPartition, record: Record) -> Outcome<String> {
         let decoded = self.decode(id, &record)?;
         let (mut rest, mut text) = (json!(records::Json::of(id, record)), String::new());
         for (name, decoded) in ["key", "value"].into_iter().zip(decoded) {
@@ -96,7 +96,7 @@ impl Schemas {
     }
 
     /// Fails if anything has stayed undecoded.
-    pub fn finish(&self) -> Outcome {
+    pub(super) fn finish(&self) -> Outcome {
         match self.failures.get() {
             0 => Ok(()),
             count => Err(format!("{} could not be decoded", plural(count, "field")).into()),

@@ -19,7 +19,7 @@ const CELL_BYTES_MAX: usize = 320;
 const LONG_CELL: char = '\x01';
 
 /// The last line of a dry run.
-pub const DRY_RUN: &str = "This was a dry run: nothing was changed.";
+pub(crate) const DRY_RUN: &str = "This was a dry run: nothing was changed.";
 
 /// The value of `--format`.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,12 +34,12 @@ pub enum Format {
 }
 
 /// Prints a line. A closed pipe is no error: the command finishes its work, and keeps its exit code.
-pub fn say(text: impl Display) -> Outcome {
+pub(crate) fn say(text: impl Display) -> Outcome {
     write(format!("{text}\n").as_bytes()).map(drop)
 }
 
 /// Prints bytes. Returns whether the output still has a reader.
-pub fn write(bytes: &[u8]) -> Outcome<bool> {
+pub(crate) fn write(bytes: &[u8]) -> Outcome<bool> {
     let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
@@ -49,13 +49,13 @@ pub fn write(bytes: &[u8]) -> Outcome<bool> {
 }
 
 /// Prints a line to standard error.
-pub fn note(text: impl Display) {
+pub(crate) fn note(text: impl Display) {
     _ = writeln!(io::stderr(), "{}", escaped(&text.to_string()));
 }
 
 /// Lays out a table. A head that begins with `>` aligns its column to the right.
 /// Control characters are replaced, because clients choose names.
-pub fn table<const N: usize>(
+pub(crate) fn table<const N: usize>(
     heads: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {
@@ -82,7 +82,7 @@ pub fn table<const N: usize>(
 }
 
 /// The beginning of a name that many rows repeat.
-pub fn brief(name: &str) -> String {
+pub(crate) fn brief(name: &str) -> String {
     match name.split_at(name.floor_char_boundary(CELL_BYTES_MAX)) {
         (all, "") => all.into(),
         (start, _) => format!("{start}…"),
@@ -90,12 +90,12 @@ pub fn brief(name: &str) -> String {
 }
 
 /// The text without control characters.
-pub fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
 
 /// Spells out the control characters but for line feeds and tabs. JSON keeps its meaning.
-pub fn escaped(text: &str) -> String {
+pub(crate) fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         match c.is_control() && !matches!(c, '\n' | '\t') {
@@ -107,19 +107,19 @@ pub fn escaped(text: &str) -> String {
 }
 
 /// The value, or `-`.
-pub fn or_dash(value: Option<impl Display>) -> String {
+pub(crate) fn or_dash(value: Option<impl Display>) -> String {
     value.map_or("-".into(), |value| value.to_string())
 }
 
 /// The values with commas between them, or `-`.
-pub fn list(values: impl IntoIterator<Item = impl Display>) -> String {
+pub(crate) fn list(values: impl IntoIterator<Item = impl Display>) -> String {
     or_dash(values.into_iter().map(|it| it.to_string()).reduce(|all, one| all + "," + &one))
 }
 
 /// The flag of a command that cannot be undone.
 #[derive(clap::Args, Clone, Copy, Debug)]
 #[command(about = None, long_about = None)]
-pub struct Confirm {
+pub(crate) struct Confirm {
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub yes: bool,
@@ -136,13 +136,13 @@ impl Confirm {
     }
 
     /// Asks below a plan. Returns the plan as a paragraph for the result, unless it has been shown.
-    pub fn ask_below(self, plan: String, question: impl Display) -> Outcome<String> {
+    pub(crate) fn ask_below(self, plan: String, question: impl Display) -> Outcome<String> {
         self.ask(format!("{plan}\n\n{question}"))?;
         Ok(if self.yes { plan + "\n\n" } else { String::new() })
     }
 
     /// Fails unless the user agrees. Without a terminal, only `--yes` agrees.
-    pub fn ask(self, question: impl Display) -> Outcome {
+    pub(crate) fn ask(self, question: impl Display) -> Outcome {
         if self.yes {
             return Ok(());
         } else if !io::stdin().is_terminal() {
@@ -162,7 +162,7 @@ impl Confirm {
 }
 
 /// Runs `work`. After two seconds a terminal shows `message`, with a bar once `work` has set a length.
-pub fn progress<T>(message: &str, work: impl FnOnce(&ProgressBar) -> T) -> T {
+pub(crate) fn progress<T>(message: &str, work: impl FnOnce(&ProgressBar) -> T) -> T {
     let bar = &ProgressBar::hidden().with_message(message.to_owned());
     let (working, ended) = mpsc::channel::<()>();
     let draw = move || {

@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Why nothing was shown or changed.
 #[derive(Debug, thiserror::Error)]
-pub enum QuorumToolError {
+pub(super) enum QuorumToolError {
     /// No controller responds.
     #[error("no controller responds: {0}")]
     Unreached(String),

@@ -19,7 +19,7 @@ const DEV: [(&str, &str); 3] = [
 ];
 
 /// The settings that the package installs and its unit runs.
-pub const INSTALLED: &str = "/etc/ringbolt/ringbolt.properties";
+pub(super) const INSTALLED: &str = "/etc/ringbolt/ringbolt.properties";
 
 /// A flag, the setting that it stands for, and its value.
 type Flag = (&'static str, &'static str, String);
@@ -27,7 +27,7 @@ type Flag = (&'static str, &'static str, String);
 /// The flags that set up a node.
 #[derive(clap::Args, Clone, Debug)]
 #[command(about = None, long_about = None)]
-pub struct Flags {
+pub(super) struct Flags {
     /// Address to accept clients on [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
@@ -59,7 +59,7 @@ pub struct Flags {
 
 impl Flags {
     /// Runs a broker, for which `--temporary` has a directory so long.
-    pub fn with_directory(mut self, run: impl FnOnce(Flags) -> Outcome) -> Outcome {
+    pub(super) fn with_directory(mut self, run: impl FnOnce(Flags) -> Outcome) -> Outcome {
         let dir = self
             .temporary
             .then(|| tempfile::Builder::new().prefix("ringbolt-").tempdir())
@@ -69,17 +69,17 @@ impl Flags {
     }
 
     /// The settings of `ringbolt broker`: the file, under the variables, under the flags.
-    pub fn of_broker(&self) -> Outcome<Resolved> {
+    pub(super) fn of_broker(&self) -> Outcome<Resolved> {
         self.resolve(None, variables())
     }
 
     /// The settings of `ringbolt controller`.
-    pub fn of_controller(&self) -> Outcome<Resolved> {
+    pub(super) fn of_controller(&self) -> Outcome<Resolved> {
         self.resolve(Some(("controller", "process.roles", "controller".into())), variables())
     }
 
     /// The file may be a broker's or a controller's; only the node's command says which.
-    pub fn of_any_node(&self) -> Outcome<Resolved> {
+    pub(super) fn of_any_node(&self) -> Outcome<Resolved> {
         let flags = Flags { config: self.file_to_examine(), ..self.clone() };
         flags.of_broker().or_else(|error| {
             flags.of_controller().ok().filter(|it| it.config.listeners.is_empty()).ok_or(error)
@@ -88,7 +88,7 @@ impl Flags {
 
     /// The file that is named, or else [`INSTALLED`] if it may exist. A node never starts with that
     /// default: started by root, it would take over the unit's files.
-    pub fn file_to_examine(&self) -> Option<PathBuf> {
+    pub(super) fn file_to_examine(&self) -> Option<PathBuf> {
         let named = self.config.clone().or(std::env::var_os("RINGBOLT_CONFIG").map(Into::into));
         named.or_else(|| std::fs::exists(INSTALLED).unwrap_or(true).then(|| INSTALLED.into()))
     }

@@ -14,7 +14,7 @@ use security::tls::ClientAuth;
 use crate::http::Request;
 
 /// Resolves `auto`. A node that is only a controller has no console.
-pub fn mode(config: &BrokerConfig, is_loopback: bool) -> Mode {
+pub(crate) fn mode(config: &BrokerConfig, is_loopback: bool) -> Mode {
     match config.admin.console {
         _ if config.cluster.as_ref().is_some_and(|cluster| !cluster.serves) => Mode::Off,
         Mode::Auto if is_loopback => Mode::Write,
@@ -25,7 +25,7 @@ pub fn mode(config: &BrokerConfig, is_loopback: bool) -> Mode {
 
 /// The identity of a visitor in the cluster. A number is a place in `listeners`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Identity {
+pub(crate) enum Identity {
     /// Each visitor logs in to this listener with their own password.
     Visitor(usize),
     /// All visitors share the client of `admin.client.config`. Only a console that was asked for lends it.
@@ -39,7 +39,7 @@ pub enum Identity {
 impl Identity {
     /// A client that is configured for the metrics, the balancer or links must not open the console: passwords come
     /// first, and `admin.console=auto` never uses it.
-    pub fn of(config: &BrokerConfig) -> Identity {
+    pub(crate) fn of(config: &BrokerConfig) -> Identity {
         let peers = config.cluster.as_ref().map(|cluster| &cluster.peer_listener);
         // A sole listener is also that of the clients.
         let peers = peers.filter(|_| config.listeners.len() > 1);

@@ -84,7 +84,7 @@ pub(super) fn replicas(visit: &mut Visit<'_>) -> Result<Page> {
 }
 
 /// A row for each broker.
-pub fn summary(snapshot: &Snapshot) -> Markup {
+pub(super) fn summary(snapshot: &Snapshot) -> Markup {
     let partitions = || snapshot.topics.iter().flat_map(|topic| &topic.partitions);
     table(
         &["Broker", "State", "Address.wide", "Leads.n", "Fullest disk"],

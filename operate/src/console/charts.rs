@@ -10,7 +10,7 @@ use maud::{Markup, html};
 const DECADES: (f64, f64) = (1.0, 6.0);
 
 /// A bar that is filled to `part` of `whole`.
-pub fn meter(part: u64, whole: u64, tone: &str) -> Markup {
+pub(super) fn meter(part: u64, whole: u64, tone: &str) -> Markup {
     let width = format!("{:.1}%", 100.0 * part as f64 / whole.max(1) as f64);
     html! { svg.meter.(tone) aria-hidden="true" { rect width=(width) height="6" {} } }
 }
@@ -36,12 +36,12 @@ fn line(points: &[(i64, u64)]) -> Markup {
 }
 
 /// A line for a table's row, thinned to about 60 points.
-pub fn spark(points: &[(i64, u64)]) -> Markup {
+pub(super) fn spark(points: &[(i64, u64)]) -> Markup {
     line(&Vec::from_iter(points.iter().rev().step_by(points.len() / 60 + 1).rev().copied()))
 }
 
 /// A line with its last value, its peak and its span of time.
-pub fn over_time(points: &[(i64, u64)], unit: impl Fn(u64) -> String) -> Markup {
+pub(super) fn over_time(points: &[(i64, u64)], unit: impl Fn(u64) -> String) -> Markup {
     let [(from, _), .., (to, last)] = points else {
         let last = super::view::known(points.first().map(|it| unit(it.1)));
         return html! { figure { .axis { b { (last) } } svg {} .axis { "Too few samples so far." } } };
@@ -57,7 +57,7 @@ pub fn over_time(points: &[(i64, u64)], unit: impl Fn(u64) -> String) -> Markup 
 }
 
 /// A count per second, given in hundredths.
-pub fn count_rate(hundredths: u64) -> String {
+pub(super) fn count_rate(hundredths: u64) -> String {
     match hundredths {
         ..1000 => format!("{}/s", hundredths as f64 / 100.0),
         _ => units::count(hundredths / 100) + "/s",
@@ -65,7 +65,7 @@ pub fn count_rate(hundredths: u64) -> String {
 }
 
 /// Bytes per second, given in hundredths.
-pub fn byte_rate(hundredths: u64) -> String {
+pub(super) fn byte_rate(hundredths: u64) -> String {
     units::bytes(hundredths / 100) + "/s"
 }
 
@@ -84,7 +84,7 @@ fn quantile(counts: &[u64; BUCKETS], share: f64) -> String {
 }
 
 /// Durations on a fixed logarithmic axis. The outer bars also hold all that lies beyond them.
-pub fn histogram(counts: &[u64; BUCKETS]) -> Markup {
+pub(super) fn histogram(counts: &[u64; BUCKETS]) -> Markup {
     let below = |at| below_micros(at).map_or(f64::MAX, |micros| (micros as f64).log10());
     let first = (0..BUCKETS).take_while(|at| below(*at) <= DECADES.0).count();
     let last = (0..BUCKETS).take_while(|at| below(*at) < DECADES.1).count();

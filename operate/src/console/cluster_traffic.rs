@@ -23,7 +23,7 @@ type Reading = (i64, [u64; 2]);
 
 /// The rates so far.
 #[derive(Default)]
-pub struct ClusterTraffic {
+pub(super) struct ClusterTraffic {
     last: BTreeMap<i32, Reading>,
     /// Both rates in hundredths per second, the oldest first.
     rates: VecDeque<Reading>,
@@ -33,7 +33,7 @@ pub struct ClusterTraffic {
 }
 
 /// Starts the thread that samples, with or without visitors. It ends when the result is dropped.
-pub fn record(node: &Arc<Node>, started: Instant) -> Arc<Mutex<ClusterTraffic>> {
+pub(super) fn record(node: &Arc<Node>, started: Instant) -> Arc<Mutex<ClusterTraffic>> {
     let traffic = Arc::new(Mutex::new(ClusterTraffic::default()));
     let (weak, node) = (Arc::downgrade(&traffic), node.clone());
     let sample = move || {
@@ -115,7 +115,7 @@ impl ClusterTraffic {
     }
 
     /// The two charts.
-    pub fn draw(&self) -> Markup {
+    pub(super) fn draw(&self) -> Markup {
         let whose = match &self.missing[..] {
             _ if self.counted == 0 => String::new(),
             [] => format!("whole cluster · {}", plural(self.counted, "broker")),

@@ -10,17 +10,17 @@ pub(super) struct Needle<'a> {
 }
 
 impl<'a> Needle<'a> {
-    pub fn new(text: &'a str) -> Needle<'a> {
+    pub(super) fn new(text: &'a str) -> Needle<'a> {
         let hex = super::payload::parse_hex(text).filter(|bytes| !bytes.is_empty());
         Needle { text, hex, json: [false, true].map(|in_string| compact(text, in_string)) }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.text.is_empty()
     }
 
     /// Whether it is the whole field. A string in JSON needs no quotes.
-    pub fn is(&self, field: &[u8], format: &str) -> bool {
+    pub(super) fn is(&self, field: &[u8], format: &str) -> bool {
         let is_json =
             |json: String| json == self.json[0] || json == format!("\"{}\"", self.json[1]);
         field == self.text.as_bytes()
@@ -29,7 +29,7 @@ impl<'a> Needle<'a> {
     }
 
     /// Whether it is a part of the field.
-    pub fn is_in(&self, field: &[u8], format: &str) -> bool {
+    pub(super) fn is_in(&self, field: &[u8], format: &str) -> bool {
         let is_in = |json: String| self.json.iter().any(|it| !it.is_empty() && json.contains(it));
         // In place: a lossy copy of hostile bytes is three times as large.
         field.utf8_chunks().any(|chunk| chunk.valid().contains(self.text))

@@ -32,7 +32,7 @@ pub(super) struct Submissions<T> {
 
 impl<T: Copy + Default> Submissions<T> {
     /// Runs `change`, unless the same submission has succeeded or is running: then it has that one's result.
-    pub fn once(
+    pub(super) fn once(
         &self,
         principal: &str,
         request: &Request,

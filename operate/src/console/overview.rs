@@ -81,7 +81,7 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
 }
 
 /// The bytes of one copy by tier; nothing without tiered partitions.
-pub fn tiers(all: Option<TierBytes>) -> Markup {
+pub(super) fn tiers(all: Option<TierBytes>) -> Markup {
     html! { @if let Some(it) = all {
         @let waited = (it.waiting_bytes > 0).then(|| Duration::from_millis(it.waited_ms));
         dl.tiles {
@@ -94,12 +94,12 @@ pub fn tiers(all: Option<TierBytes>) -> Markup {
 }
 
 /// The colour of a finding.
-pub fn tone(finding: &Finding) -> &'static str {
+pub(super) fn tone(finding: &Finding) -> &'static str {
     if finding.severity == Severity::Critical { "bad" } else { "warn" }
 }
 
 /// Each finding with links to its subject and its runbook. Many topics with the same trouble share a line.
-pub fn findings(found: &[Finding]) -> Markup {
+pub(super) fn findings(found: &[Finding]) -> Markup {
     let mut told = Vec::new();
     let lines = found.iter().filter_map(|it| {
         if told.contains(&it.kind) {

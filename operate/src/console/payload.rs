@@ -1,14 +1,14 @@
 //! Shows the bytes of a key, a value or a header as JSON, text or hex.
 
 /// Most bytes of one field that a page shows.
-pub const SHOWN_BYTES_MAX: usize = 8 << 10;
+pub(super) const SHOWN_BYTES_MAX: usize = 8 << 10;
 /// Most bytes in the one line of a closed row.
 const LINE_BYTES_MAX: usize = 160;
 /// Deeper JSON is not indented further.
 const INDENT_LEVELS_MAX: usize = 8;
 
 /// Resolves the wanted format to `json`, `text` or `hex`. Only valid JSON is shown as JSON.
-pub fn format(bytes: &[u8], wanted: &str) -> &'static str {
+pub(super) fn format(bytes: &[u8], wanted: &str) -> &'static str {
     match wanted {
         "hex" => "hex",
         "text" => "text",
@@ -19,7 +19,7 @@ pub fn format(bytes: &[u8], wanted: &str) -> &'static str {
 }
 
 /// The beginning, for one line.
-pub fn line(bytes: &[u8], wanted: &str) -> String {
+pub(super) fn line(bytes: &[u8], wanted: &str) -> String {
     let format = format(bytes, wanted);
     let start = beginning(bytes, LINE_BYTES_MAX, format);
     let line = if format == "hex" { hex(start) } else { text(start) };
@@ -27,7 +27,7 @@ pub fn line(bytes: &[u8], wanted: &str) -> String {
 }
 
 /// Up to [`SHOWN_BYTES_MAX`] in a format that [`format()`] has chosen.
-pub fn whole(bytes: &[u8], format: &str) -> String {
+pub(super) fn whole(bytes: &[u8], format: &str) -> String {
     let bytes = beginning(bytes, SHOWN_BYTES_MAX, format);
     let row = |(at, row): (usize, &[u8])| {
         let letters = row.iter().map(|it| if (32..127).contains(it) { *it as char } else { '.' });
@@ -50,7 +50,7 @@ fn beginning<'b>(bytes: &'b [u8], len: usize, format: &str) -> &'b [u8] {
 }
 
 /// Reads two hex digits for each byte, with any white space.
-pub fn parse_hex(text: &str) -> Option<Vec<u8>> {
+pub(super) fn parse_hex(text: &str) -> Option<Vec<u8>> {
     let compact = String::from_iter(text.split_whitespace());
     let digit = |byte: &u8| Some(char::from(*byte).to_digit(16)? as u8);
     let byte = |pair: &[u8]| Some(digit(&pair[0])? * 16 + digit(pair.get(1)?)?);

@@ -7,7 +7,7 @@ use super::view::{Page, capital};
 const TEXT: &str = include_str!("../../../docs/runbook.md");
 
 /// The page. It needs no cluster.
-pub fn page() -> Page {
+pub(super) fn page() -> Page {
     let lines: Vec<_> = TEXT.lines().filter(|line| !line.starts_with("# ")).collect();
     let kind = |line: &str| (line.starts_with("    "), line.starts_with("## "), line.is_empty());
     let body = html! {
@@ -33,11 +33,11 @@ pub fn page() -> Page {
 }
 
 /// `disk-full` becomes `Disk full`.
-pub fn title(name: &str) -> String {
+pub(super) fn title(name: &str) -> String {
     capital(&name.replace('-', " "))
 }
 
 /// Sets the text between backticks as code.
-pub fn with_code(text: &str) -> Markup {
+pub(super) fn with_code(text: &str) -> Markup {
     html! { @for (at, part) in text.split('`').enumerate() { @if at % 2 == 1 { code { (part) } } @else { (part) } } }
 }

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Most records on a page.
-pub const RECORDS_MAX: usize = 50;
+pub(super) const RECORDS_MAX: usize = 50;
 
 /// A record that matches.
-pub struct Hit<T> {
+pub(super) struct Hit<T> {
     /// Its offset.
     pub offset: i64,
     /// Its time, in milliseconds since 1970.
@@ -23,7 +23,7 @@ pub struct Hit<T> {
 ///
 /// `read` gives the hits in a window in the order of the search, and may stop after [`RECORDS_MAX`]
 /// and one more. With `None` it gives up on that partition for this page.
-pub fn page<T>(
+pub(super) fn page<T>(
     left: &mut BTreeMap<i32, Range<i64>>,
     backwards: bool,
     mut read: impl FnMut(i32, Range<i64>) -> Option<Vec<Hit<T>>>,

@@ -27,13 +27,13 @@ struct Sample {
 
 /// The samples, the oldest first. Times are milliseconds of a monotonic clock.
 #[derive(Default)]
-pub struct Traffic {
+pub(super) struct Traffic {
     samples: VecDeque<Sample>,
     latencies: VecDeque<(i64, [Counted; 3])>,
 }
 
 /// Starts the thread that samples, with or without visitors. It ends when the result is dropped.
-pub fn record(node: &Arc<Node>, started: Instant) -> Arc<Mutex<Traffic>> {
+pub(super) fn record(node: &Arc<Node>, started: Instant) -> Arc<Mutex<Traffic>> {
     let traffic = Arc::new(Mutex::new(Traffic::default()));
     let weak = Arc::downgrade(&traffic);
     let node = node.clone();
@@ -64,7 +64,7 @@ impl Traffic {
     }
 
     /// The charts of `broker`.
-    pub fn draw(&self, metrics: &Metrics, at_ms: i64, broker: i32) -> Markup {
+    pub(super) fn draw(&self, metrics: &Metrics, at_ms: i64, broker: i32) -> Markup {
         let acks = metrics.produced();
         let (since_ms, before) = self.latencies.front().cloned().unwrap_or_default();
         let span = format!("last {} s", (at_ms - since_ms) / 1000);

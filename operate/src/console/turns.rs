@@ -14,17 +14,17 @@ type Visitor = (String, IpAddr);
 
 /// The pages that are being made.
 #[derive(Default)]
-pub struct Turns {
+pub(super) struct Turns {
     making: Mutex<Vec<Visitor>>,
     ended: Condvar,
 }
 
 /// One page counts until this is dropped.
-pub struct Turn<'t>(&'t Turns, Visitor);
+pub(super) struct Turn<'t>(&'t Turns, Visitor);
 
 impl Turns {
     /// Blocks until the visitor may have another page.
-    pub fn take(&self, principal: &str, from: IpAddr) -> Turn<'_> {
+    pub(super) fn take(&self, principal: &str, from: IpAddr) -> Turn<'_> {
         let visitor = (principal.to_owned(), host_of(from));
         let is_full =
             |all: &mut Vec<_>| all.iter().filter(|it| **it == visitor).count() >= PAGES_MAX;

@@ -32,7 +32,7 @@ const KEYS: [(&str, &str); 7] = [
 ];
 
 /// A page without its frame.
-pub struct Page {
+pub(super) struct Page {
     /// The name of the browser's tab.
     pub title: String,
     /// The content. The script refreshes its element `#live`.
@@ -40,7 +40,7 @@ pub struct Page {
 }
 
 /// The whole document at `path`. `who` names the node and the visitor.
-pub fn frame(path: &str, who: &str, page: &Page) -> Markup {
+pub(super) fn frame(path: &str, who: &str, page: &Page) -> Markup {
     let asset = |name| format!("/assets/{name}");
     html! {
         (DOCTYPE)
@@ -86,7 +86,7 @@ pub fn frame(path: &str, who: &str, page: &Page) -> Markup {
 }
 
 /// A link. Names go into the query, because a group may be called `..`.
-pub fn url(path: &str, fields: &[(&str, &str)]) -> String {
+pub(super) fn url(path: &str, fields: &[(&str, &str)]) -> String {
     format!(
         "{path}?{}",
         form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish()
@@ -97,26 +97,26 @@ pub fn url(path: &str, fields: &[(&str, &str)]) -> String {
 const LINK_BYTES_MAX: usize = 8 << 10;
 
 /// A link that shows the beginning of a name, and leads to its page at `path`. Clients choose names of up to 32 KB.
-pub fn link(path: &str, name: &str) -> Markup {
+pub(super) fn link(path: &str, name: &str) -> Markup {
     let to = Some(url(path, &[("name", name)])).filter(|it| it.len() <= LINK_BYTES_MAX);
     html! { a href=[to] { (brief(name)) } }
 }
 
 /// The requested address, on its first page, with one field changed.
-pub fn url_with(request: &Request, name: &str, value: &str) -> String {
+pub(super) fn url_with(request: &Request, name: &str, value: &str) -> String {
     let kept = request.fields().iter().filter(|it| it.0 != name && it.0 != "page");
     let fields: Vec<_> = kept.map(|it| (&*it.0, &*it.1)).chain([(name, value)]).collect();
     url(&request.path, &fields)
 }
 
 /// Carries these fields of the request through a form.
-pub fn hidden(request: &Request, names: &[&str]) -> Markup {
+pub(super) fn hidden(request: &Request, names: &[&str]) -> Markup {
     let given = names.iter().filter(|name| !request.field(name).is_empty());
     html! { @for name in given { input type="hidden" name=(name) value=(request.field(name)); } }
 }
 
 /// A heading, with a box for the field `q` if there is a `hint` for it.
-pub fn heading(request: &Request, title: &str, hint: Option<&str>) -> Markup {
+pub(super) fn heading(request: &Request, title: &str, hint: Option<&str>) -> Markup {
     html! {
         .title {
             h1 { (title) }
@@ -132,13 +132,13 @@ pub fn heading(request: &Request, title: &str, hint: Option<&str>) -> Markup {
 }
 
 /// The filter of [`heading`]: whether a text passes it.
-pub fn filter(request: &Request) -> impl Fn(&str) -> bool + use<> {
+pub(super) fn filter(request: &Request) -> impl Fn(&str) -> bool + use<> {
     let wanted = request.field("q").trim().to_lowercase();
     move |text| text.to_lowercase().contains(&wanted)
 }
 
 /// The rows of the requested page, and the line below their table.
-pub fn paged<'r, T>(request: &Request, rows: &'r [T]) -> (&'r [T], Markup) {
+pub(super) fn paged<'r, T>(request: &Request, rows: &'r [T]) -> (&'r [T], Markup) {
     let last = rows.len().div_ceil(ROWS_MAX).max(1);
     let page = request.field("page").parse().unwrap_or(1).clamp(1, last);
     let (from, to) = ((page - 1) * ROWS_MAX, rows.len().min(page * ROWS_MAX));
@@ -158,7 +158,12 @@ pub fn paged<'r, T>(request: &Request, rows: &'r [T]) -> (&'r [T], Markup) {
 }
 
 /// A choice for the field `name` among values with their texts.
-pub fn select(request: &Request, label: &str, name: &str, choices: &[(&str, &str)]) -> Markup {
+pub(super) fn select(
+    request: &Request,
+    label: &str,
+    name: &str,
+    choices: &[(&str, &str)],
+) -> Markup {
     html! {
         label { (label) select name=(name) {
             @for (value, text) in choices {
@@ -169,49 +174,49 @@ pub fn select(request: &Request, label: &str, name: &str, choices: &[(&str, &str
 }
 
 /// A text box for the field `name`.
-pub fn input(request: &Request, label: &str, name: &str, hint: &str) -> Markup {
+pub(super) fn input(request: &Request, label: &str, name: &str, hint: &str) -> Markup {
     html! { label { (label) input name=(name) value=(request.field(name)) placeholder=(hint); } }
 }
 
 /// The same for several lines.
-pub fn textarea(request: &Request, label: &str, name: &str, hint: &str) -> Markup {
+pub(super) fn textarea(request: &Request, label: &str, name: &str, hint: &str) -> Markup {
     // HTML drops a line break that directly follows the tag.
     html! { label { (label) textarea name=(name) rows="4" placeholder=(hint) spellcheck="false" { "\n" (request.field(name)) } } }
 }
 
 /// One figure in a row of `.tiles`.
-pub fn tile(name: &str, tone: &str, value: impl maud::Render) -> Markup {
+pub(super) fn tile(name: &str, tone: &str, value: impl maud::Render) -> Markup {
     html! { div class=(tone) { dt { (name) } dd { (value) } } }
 }
 
 /// A message in the colour of `tone`: ok, warn, bad or idle.
-pub fn note(tone: &str, lead: &str, text: impl maud::Render) -> Markup {
+pub(super) fn note(tone: &str, lead: &str, text: impl maud::Render) -> Markup {
     html! { .note.(tone) { span { b { (lead) } " " (text) } } }
 }
 
 /// An error within a page.
-pub fn failed(lead: &str, error: &Error) -> Markup {
+pub(super) fn failed(lead: &str, error: &Error) -> Markup {
     note("bad", lead, super::runbook::with_code(&format!("{error}.")))
 }
 
 /// A number with separators; a dash if it is negative.
-pub fn count(number: impl TryInto<u64>) -> String {
+pub(super) fn count(number: impl TryInto<u64>) -> String {
     known(number.try_into().ok().map(config::units::count))
 }
 
 /// The text, or a dash for an unknown value.
-pub fn known(text: Option<String>) -> String {
+pub(super) fn known(text: Option<String>) -> String {
     text.unwrap_or_else(|| "–".into())
 }
 
 /// The text with its first letter in upper case.
-pub fn capital(text: &str) -> String {
+pub(super) fn capital(text: &str) -> String {
     let (first, rest) = text.split_at_checked(1).unwrap_or(("", text));
     first.to_uppercase() + rest
 }
 
 /// One of the pages about the broker, topic or group in the field `name`, with tabs to the others.
-pub fn tabbed(request: &Request, hint: Option<&str>, content: Markup) -> Page {
+pub(super) fn tabbed(request: &Request, hint: Option<&str>, content: Markup) -> Page {
     let (name, section) =
         (request.field("name"), request.path.split('/').nth(1).unwrap_or_default());
     let (title, tabs) = match section {
@@ -236,7 +241,7 @@ pub fn tabbed(request: &Request, hint: Option<&str>, content: Markup) -> Page {
 }
 
 /// A table. A column's name may end in `.n` (numbers) and in `.wide` (left out on a phone).
-pub fn table(columns: &[&str], rows: Markup) -> Markup {
+pub(super) fn table(columns: &[&str], rows: Markup) -> Markup {
     let columns = columns.iter().map(|it| it.split_once('.').unwrap_or((it, "")));
     html! {
         .scroll { table {
@@ -247,19 +252,19 @@ pub fn table(columns: &[&str], rows: Markup) -> Markup {
 }
 
 /// A number in a field of the request. The error names it as `what`.
-pub fn number<T: std::str::FromStr>(text: &str, what: &str) -> Result<T> {
+pub(super) fn number<T: std::str::FromStr>(text: &str, what: &str) -> Result<T> {
     text.trim()
         .parse()
         .map_err(|_| Error::Invalid(format!("{what} must be a whole number, not \"{text}\"")))
 }
 
 /// Like [`number`], for a field that may be left empty.
-pub fn optional_number<T: std::str::FromStr>(text: &str, what: &str) -> Result<Option<T>> {
+pub(super) fn optional_number<T: std::str::FromStr>(text: &str, what: &str) -> Result<Option<T>> {
     (!text.trim().is_empty()).then(|| number(text, what)).transpose()
 }
 
 /// A link that switches between two orders of a table.
-pub fn order(request: &Request, usual: &str, other: &str) -> Markup {
+pub(super) fn order(request: &Request, usual: &str, other: &str) -> Markup {
     let other = if request.field("sort") == other { usual } else { other };
     html! { small { a href=(url_with(request, "sort", other)) { "Sort by " (other) } } }
 }

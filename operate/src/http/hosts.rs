@@ -7,14 +7,14 @@ use config::BrokerConfig;
 use super::{Request, Response};
 
 /// The names by which a request may call this node.
-pub struct Hosts {
+pub(crate) struct Hosts {
     names: Vec<String>,
     is_loopback: bool,
 }
 
 impl Hosts {
     /// Those of a node whose admin listener is on `address`.
-    pub fn new(config: &BrokerConfig, address: SocketAddr) -> Hosts {
+    pub(crate) fn new(config: &BrokerConfig, address: SocketAddr) -> Hosts {
         let mut names = vec!["localhost".to_owned()];
         names.extend(config.admin.listener.iter().map(|it| it.0.clone()));
         names.extend(config.advertised.iter().map(|it| it.host.clone()));

@@ -11,30 +11,30 @@ use net::process::SURVEYS_MAX;
 
 /// Most connections whose request is not whole yet. A new one pushes out the oldest of the host
 /// that has most.
-pub const WAITING_CLIENTS_MAX: usize = 128;
+pub(super) const WAITING_CLIENTS_MAX: usize = 128;
 /// Most requests in progress for each of [`OWN_ALLOWANCE`], and for all other paths together.
-pub const REQUESTS_MAX: usize = 12;
+pub(super) const REQUESTS_MAX: usize = 12;
 /// Hosts that have none in progress go on up to this many.
 const FIRST_REQUESTS_MAX: usize = 24;
 const _: () = assert!(FIRST_REQUESTS_MAX * (OWN_ALLOWANCE.len() + 1) < SURVEYS_MAX);
 /// Most of them from one host. A browser sends six.
-pub const HOST_REQUESTS_MAX: usize = 8;
+pub(super) const HOST_REQUESTS_MAX: usize = 8;
 /// The path whose answer is short and waits for nothing.
-pub const LIVENESS: &str = "/healthz";
+pub(super) const LIVENESS: &str = "/healthz";
 /// The paths that do not compete with the console's pages.
-pub const OWN_ALLOWANCE: [&str; 3] = ["/metrics", "/readyz", "/assets/"];
+pub(super) const OWN_ALLOWANCE: [&str; 3] = ["/metrics", "/readyz", "/assets/"];
 /// How long a client may take to send its request, and to read the response.
-pub const TRANSFER_TIME_MAX: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 10 });
+pub(super) const TRANSFER_TIME_MAX: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 10 });
 
 /// A host's request counts as in progress until all clones of this are dropped.
-pub type Permit = Arc<IpAddr>;
+pub(super) type Permit = Arc<IpAddr>;
 
 /// The requests in progress, by allowance.
 #[derive(Default)]
-pub struct Permits([Vec<Weak<IpAddr>>; OWN_ALLOWANCE.len() + 1]);
+pub(super) struct Permits([Vec<Weak<IpAddr>>; OWN_ALLOWANCE.len() + 1]);
 
 impl Permits {
-    pub fn try_acquire(&mut self, path: &str, peer: IpAddr) -> Option<Permit> {
+    pub(super) fn try_acquire(&mut self, path: &str, peer: IpAddr) -> Option<Permit> {
         let own = OWN_ALLOWANCE.iter().position(|own| path.starts_with(own));
         let busy = &mut self.0[own.unwrap_or(OWN_ALLOWANCE.len())];
         busy.retain(|it| it.strong_count() > 0);
@@ -50,7 +50,7 @@ impl Permits {
 }
 
 /// The index of the first connection of the host that has most.
-pub fn eviction_victim(peers: impl Iterator<Item = IpAddr>) -> usize {
+pub(super) fn eviction_victim(peers: impl Iterator<Item = IpAddr>) -> usize {
     let mut hosts = BTreeMap::new();
     for (at, peer) in peers.enumerate() {
         hosts.entry(host_of(peer)).or_insert((0, Reverse(at))).0 += 1;

@@ -7,9 +7,9 @@ use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
 
 /// Longest head of a request, in bytes.
-pub const HEAD_BYTES_MAX: usize = 16 << 10;
+pub(super) const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Most header lines.
-pub const HEADERS_MAX: usize = 64;
+pub(super) const HEADERS_MAX: usize = 64;
 /// Longest body of a request, in bytes. The reset of 10,000 partitions fits.
 const BODY_BYTES_MAX: usize = 256 << 10;
 /// The same for the form that produces a record of up to 256 KiB. A form encodes punctuation in three bytes, and a
@@ -18,14 +18,14 @@ const RECORD_BODY_BYTES_MAX: usize = 1_600 << 10;
 /// Most fields of a form that are read. Each takes fifty times the two bytes that it needs.
 const FIELDS_MAX: usize = 128 << 10;
 
-pub fn check_method(method: &str) -> Result<(), Response> {
+pub(super) fn check_method(method: &str) -> Result<(), Response> {
     match method {
         "GET" | "HEAD" | "POST" => Ok(()),
         _ => Err(Response::wrong_method("GET, HEAD, POST")),
     }
 }
 
-pub fn check_body_length(target: &str, bytes: usize) -> Result<(), Response> {
+pub(super) fn check_body_length(target: &str, bytes: usize) -> Result<(), Response> {
     let (max, why) = match target {
         "/topics/produce" => (
             RECORD_BODY_BYTES_MAX,
@@ -37,7 +37,7 @@ pub fn check_body_length(target: &str, bytes: usize) -> Result<(), Response> {
 }
 
 /// A whole request.
-pub struct Request {
+pub(crate) struct Request {
     /// GET, HEAD or POST.
     pub method: String,
     /// The target without its query.
@@ -70,27 +70,27 @@ impl Request {
     }
 
     /// The first header of this name, in any case. A value that is no UTF-8 reads as U+FFFD.
-    pub fn header(&self, name: &str) -> Option<&str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let (_, value) = self.headers.iter().find(|it| it.0.eq_ignore_ascii_case(name))?;
         Some(str::from_utf8(value).unwrap_or("\u{fffd}"))
     }
 
     /// The fields of a POST's form, or else of the query.
-    pub fn fields(&self) -> &[(String, String)] {
+    pub(crate) fn fields(&self) -> &[(String, String)] {
         self.fields.get_or_init(|| {
             form_urlencoded::parse(&self.form).into_owned().take(FIELDS_MAX).collect()
         })
     }
 
     /// The first field of this name; empty if there is none.
-    pub fn field(&self, name: &str) -> &str {
+    pub(crate) fn field(&self, name: &str) -> &str {
         self.fields().iter().find(|it| it.0 == name).map_or("", |it| &it.1)
     }
 }
 
 /// A whole response.
 #[derive(Debug)]
-pub struct Response {
+pub(crate) struct Response {
     status: u16,
     headers: Vec<(HeaderName, HeaderValue)>,
     body: String,
@@ -98,22 +98,22 @@ pub struct Response {
 
 impl Response {
     /// A response whose body has the content type `kind`.
-    pub fn new(status: u16, kind: &str, body: impl Into<String>) -> Response {
+    pub(crate) fn new(status: u16, kind: &str, body: impl Into<String>) -> Response {
         Response { status, headers: Vec::new(), body: body.into() }.with("Content-Type", kind)
     }
 
     /// One line of plain text.
-    pub fn text(status: u16, line: &str) -> Response {
+    pub(crate) fn text(status: u16, line: &str) -> Response {
         Response::new(status, "text/plain; charset=utf-8", format!("{line}\n"))
     }
 
     /// The refusal of all methods but the `allowed` ones.
-    pub fn wrong_method(allowed: &str) -> Response {
+    pub(crate) fn wrong_method(allowed: &str) -> Response {
         Response::text(405, &format!("use one of {allowed}")).with("Allow", allowed)
     }
 
     /// Adds a header. The value loses its control characters.
-    pub fn with(mut self, name: &str, value: &str) -> Response {
+    pub(crate) fn with(mut self, name: &str, value: &str) -> Response {
         let value = HeaderValue::try_from(value.replace(char::is_control, ""));
         self.headers.extend(HeaderName::try_from(name).ok().zip(value.ok()));
         self

@@ -18,7 +18,7 @@ use crate::metrics;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Answers one request.
-pub fn answer(
+pub(crate) fn answer(
     node: &Arc<Node>,
     hosts: &Hosts,
     console: Option<&Console>,

@@ -30,7 +30,7 @@ use super::{Request, Response};
 /// The first byte of every ClientHello (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
 
-pub type Answer = Arc<dyn Fn(&Request) -> Response + Send + Sync>;
+pub(super) type Answer = Arc<dyn Fn(&Request) -> Response + Send + Sync>;
 
 /// A socket with or without TLS. As a trait object, it has hyper compiled once for both.
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
@@ -53,7 +53,7 @@ struct Connection {
 }
 
 /// Starts the thread that serves a non-blocking listener.
-pub fn spawn(
+pub(super) fn spawn(
     listener: std::net::TcpListener,
     acceptor: Arc<Acceptor>,
     answer: Answer,

@@ -13,7 +13,7 @@ use super::{at, entries, file_name};
 /// How the broker left its directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Shutdown {
+pub(crate) enum Shutdown {
     /// The directory has no record of a run.
     Unknown,
     /// The segments have everything.
@@ -26,7 +26,7 @@ pub enum Shutdown {
 
 impl Shutdown {
     /// Reads the lock and the session file of a log directory.
-    pub fn of(log_dir: &Path) -> Shutdown {
+    pub(crate) fn of(log_dir: &Path) -> Shutdown {
         let is_held = |lock: File| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
         if File::open(log_dir.join(".lock")).is_ok_and(is_held) {
             return Shutdown::Running;
@@ -41,7 +41,7 @@ impl Shutdown {
 
 /// One file of batches.
 #[derive(Clone, Debug)]
-pub struct Segment {
+pub(crate) struct Segment {
     /// The file.
     pub path: PathBuf,
     /// The offset in its name.
@@ -50,7 +50,7 @@ pub struct Segment {
 
 /// The directory of one partition.
 #[derive(Clone, Debug)]
-pub struct Replica {
+pub(crate) struct Replica {
     /// The directory. It may be missing.
     pub dir: PathBuf,
     /// The name of its parent; `None` for a copy that lies elsewhere.
@@ -67,7 +67,7 @@ pub struct Replica {
 
 impl Replica {
     /// Lists a partition's directory.
-    pub fn read(dir: &Path) -> io::Result<Replica> {
+    pub(crate) fn read(dir: &Path) -> io::Result<Replica> {
         let files = entries(dir)?;
         Ok(Replica {
             dir: dir.to_owned(),
@@ -80,7 +80,7 @@ impl Replica {
     }
 
     /// Whether the broker would serve it: it is not set aside, half moved or half removed.
-    pub fn is_in_use(&self) -> bool {
+    pub(crate) fn is_in_use(&self) -> bool {
         let suffix = self.dir.extension().and_then(|it| it.to_str());
         !matches!(suffix, Some("damaged" | "stray" | "cut" | "tmp" | "moving" | "discarded"))
     }
@@ -122,12 +122,12 @@ fn segments(files: &[PathBuf]) -> Vec<Segment> {
 }
 
 /// The log directory that a canonical path is, or lies in.
-pub fn log_dir_of(path: &Path) -> Option<&Path> {
+pub(crate) fn log_dir_of(path: &Path) -> Option<&Path> {
     path.ancestors().take(4).find(|dir| dir.join("meta.properties").exists())
 }
 
 /// The replicas at a canonical path: a log directory, a topic's or a partition's, or a segment.
-pub fn replicas(path: &Path) -> io::Result<Vec<Replica>> {
+pub(crate) fn replicas(path: &Path) -> io::Result<Vec<Replica>> {
     let refuse = |why| Err(at(path)(io::Error::other(why)));
     if let Some(dir) = path.parent().filter(|_| !path.is_dir()) {
         let segments = segments(&[path.to_owned()]);

@@ -14,7 +14,7 @@ use engine::ids::TopicId;
 use super::{entries, file_name};
 
 /// The topics that the metadata in `log_dir` names. A broker that is no controller stores none.
-pub fn stored(log_dir: &Path) -> BTreeMap<TopicId, String> {
+pub(crate) fn stored(log_dir: &Path) -> BTreeMap<TopicId, String> {
     let dir = coordinator::metadata::directory(log_dir);
     let mut topics = Vec::new();
     for path in entries(&dir).unwrap_or_default() {

@@ -23,7 +23,7 @@ const SPAN_MAX: u64 = i32::MAX as u64;
 /// The meaning of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub(crate) enum Kind {
     /// Stored records are wrong or gone.
     Damage,
     /// A segment lacks bytes after a crash. The next start replays the journal, and cuts a torn write.
@@ -32,7 +32,7 @@ pub enum Kind {
 
 /// Something that a sound, closed log does not have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Finding {
+pub(crate) struct Finding {
     /// Its meaning.
     pub kind: Kind,
     /// The file or directory.
@@ -48,7 +48,7 @@ pub struct Finding {
 }
 
 /// One step of a scan.
-pub enum Event<'e> {
+pub(crate) enum Event<'e> {
     /// A sound batch.
     Batch {
         /// Its file.
@@ -64,7 +64,7 @@ pub enum Event<'e> {
 
 /// The offsets that a replica's newest checkpoint states.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Bounds {
+pub(crate) struct Bounds {
     /// The log start offset.
     pub start: Option<u64>,
     /// The log reached at least this far.
@@ -79,7 +79,7 @@ pub struct Bounds {
 
 impl Bounds {
     /// Reads both checkpoint files. Like recovery, it does without a file that is not whole.
-    pub fn of(replica: &Replica) -> Bounds {
+    pub(crate) fn of(replica: &Replica) -> Bounds {
         let read = |name| -> io::Result<Vec<u8>> {
             let mut bytes = Vec::new();
             File::open(replica.dir.join(name))?
@@ -119,7 +119,7 @@ impl Bounds {
 
 /// Passes each batch and finding to `visit`, in the log's order, until it breaks.
 /// Segments that end at or below `from_offset` are not read.
-pub fn scan(
+pub(crate) fn scan(
     replica: &Replica,
     shutdown: Shutdown,
     from_offset: u64,

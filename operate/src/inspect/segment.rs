@@ -15,7 +15,7 @@ const SECTOR_BYTES: usize = 512;
 
 /// The reason why a position holds no sound batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub(super) enum Fault {
     #[error("the file ends inside a batch")]
     Short,
     #[error("a batch has a run of zeros, and fails its checksum")]
@@ -29,7 +29,7 @@ pub enum Fault {
 }
 
 /// A segment behind a read buffer.
-pub struct Reader {
+pub(super) struct Reader {
     file: File,
     /// The file's length when it was opened.
     pub len: u64,
@@ -38,7 +38,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn open(path: &Path) -> io::Result<Reader> {
+    pub(super) fn open(path: &Path) -> io::Result<Reader> {
         let file = File::open(path)?;
         Ok(Reader { len: file.metadata()?.len(), file, buffer: Vec::new(), buffer_position: 0 })
     }
@@ -57,7 +57,7 @@ impl Reader {
     }
 
     /// The batch at `position`, if it is sound and its base offset is among `bases`.
-    pub fn batch(
+    pub(super) fn batch(
         &mut self,
         position: u64,
         bases: RangeInclusive<u64>,
@@ -87,7 +87,7 @@ impl Reader {
     }
 
     /// The position and base offset of the first sound batch after `position`.
-    pub fn resync(
+    pub(super) fn resync(
         &mut self,
         position: u64,
         bases: RangeInclusive<u64>,
@@ -101,7 +101,7 @@ impl Reader {
     }
 
     /// Whether the file has only zeros from `position` on.
-    pub fn is_unwritten(&mut self, position: u64) -> io::Result<bool> {
+    pub(super) fn is_unwritten(&mut self, position: u64) -> io::Result<bool> {
         for position in (position..self.len).step_by(READ_BYTES) {
             if !is_zeros(self.read(position, READ_BYTES)?) {
                 return Ok(false);

@@ -4,14 +4,14 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
 
 /// How far back the console's charts reach, in milliseconds.
-pub const SPAN_MS: i64 = 3_600_000;
+pub(crate) const SPAN_MS: i64 = 3_600_000;
 /// The points of all series together, besides three for each: 4 MB. Up to 350 series keep a point
 /// every 5 s, and 10,000 keep one every 144 s.
 const POINTS_MAX: i64 = 252_000;
 
 /// A counter. Topics go by their ids, so that a new topic does not inherit an old one's history.
 #[derive(Clone, Copy, Debug, Hash)]
-pub enum Series<'s> {
+pub(crate) enum Series<'s> {
     /// The sum of a topic's high watermarks.
     Records(&'s str),
     /// The bytes that producers have appended to a topic at this broker.
@@ -32,7 +32,7 @@ pub enum Series<'s> {
 pub(super) struct Counters(HashMap<u64, VecDeque<(i64, u64)>>);
 
 impl Counters {
-    pub fn add(&mut self, series: Series<'_>, at_ms: i64, total: u64) {
+    pub(super) fn add(&mut self, series: Series<'_>, at_ms: i64, total: u64) {
         let count = self.0.len() as i64;
         let key = self.0.hasher().hash_one(series);
         if count >= POINTS_MAX / 3 && !self.0.contains_key(&key) {
@@ -48,7 +48,7 @@ impl Counters {
         points.push_back((at_ms, total));
     }
 
-    pub fn expire(&mut self, now_ms: i64) {
+    pub(super) fn expire(&mut self, now_ms: i64) {
         self.0.retain(|_, points| {
             points.drain(..points.partition_point(|point| point.0 < now_ms - SPAN_MS));
             !points.is_empty()
@@ -56,7 +56,7 @@ impl Counters {
     }
 
     /// The growth per second up to each point. A counter that falls, as after a reset, has none.
-    pub fn rates(&self, series: Series<'_>) -> Vec<(i64, f64)> {
+    pub(super) fn rates(&self, series: Series<'_>) -> Vec<(i64, f64)> {
         let points = self.0.get(&self.0.hasher().hash_one(series)).into_iter().flatten();
         let rate = |(old, new): (&(i64, u64), &(i64, u64))| {
             (new.0, new.1.saturating_sub(old.1) as f64 * 1000.0 / (new.0 - old.0) as f64)

@@ -21,7 +21,11 @@ type Sample = Vec<(GroupLag, Vec<Position>)>;
 
 /// The positions of this broker's groups, or of `all`, and the last error. A group is left out if
 /// one of its partitions has no known end, because a part of its lag would look like a recovery.
-pub fn offsets(node: &Node, admin: &mut Option<Admin>, all: bool) -> (Sample, Option<Error>) {
+pub(super) fn offsets(
+    node: &Node,
+    admin: &mut Option<Admin>,
+    all: bool,
+) -> (Sample, Option<Error>) {
     let (mut sample, mut failure) = (Sample::new(), None);
     let (me, image) = (node.config.node_id.0, node.metrics.image());
     let mut read = || -> Result<()> {
@@ -98,7 +102,7 @@ fn client<'a>(node: &Node, admin: &'a mut Option<Admin>) -> Result<&'a mut Admin
 }
 
 /// The sum of the high watermarks of each topic whose leaders all answer.
-pub fn ends(node: &Node, admin: &mut Option<Admin>) -> Result<Vec<(TopicId, u64)>> {
+pub(super) fn ends(node: &Node, admin: &mut Option<Admin>) -> Result<Vec<(TopicId, u64)>> {
     let image = node.metrics.image();
     let ids = |topic: &Topic| {
         let indexes = 0..topic.partitions.len() as i32;
@@ -111,7 +115,7 @@ pub fn ends(node: &Node, admin: &mut Option<Admin>) -> Result<Vec<(TopicId, u64)
 }
 
 /// This broker's traffic in each topic; none if a shard is late, because a part would look like a fall.
-pub fn traffic(node: &Node) -> BTreeMap<TopicId, Traffic> {
+pub(super) fn traffic(node: &Node) -> BTreeMap<TopicId, Traffic> {
     let surveys = node.survey(super::INTERVAL);
     if surveys.len() < node.metrics.shards.len() {
         return BTreeMap::new();

@@ -14,7 +14,7 @@ const ABSENCE_MS_MAX: i64 = 600_000;
 
 /// A group's lag at one time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Point {
+pub(crate) struct Point {
     /// Milliseconds since 1970.
     pub at_ms: i64,
     /// Records behind, over all partitions with a committed offset.
@@ -23,7 +23,7 @@ pub struct Point {
 
 /// One group in one sample.
 #[derive(Clone, Debug, Default)]
-pub struct GroupLag {
+pub(crate) struct GroupLag {
     /// The group id.
     pub name: String,
     /// Whether this broker coordinates it.
@@ -38,7 +38,7 @@ pub struct GroupLag {
 
 /// A share group in one sample.
 #[derive(Clone, Debug, Default)]
-pub struct ShareSample {
+pub(crate) struct ShareSample {
     /// Its number of members.
     pub members: usize,
     /// The records that they hold.
@@ -49,14 +49,14 @@ pub struct ShareSample {
 
 impl GroupLag {
     /// Records behind, over all topics.
-    pub fn lag(&self) -> u64 {
+    pub(crate) fn lag(&self) -> u64 {
         self.topics.values().fold(0, |sum, topic| sum.saturating_add(topic.lag))
     }
 }
 
 /// One group on the partitions of one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TopicLag {
+pub(crate) struct TopicLag {
     /// Records between the committed offsets and the high watermarks.
     pub lag: u64,
     /// The sum of the committed offsets.
@@ -74,7 +74,7 @@ pub(super) struct Stalls(HashMap<u64, Instant>);
 
 impl Stalls {
     /// Fills in the topics of each group. The group with most lag comes first.
-    pub fn sum_up(
+    pub(super) fn sum_up(
         &mut self,
         sample: Vec<(GroupLag, Vec<Position>)>,
         now: Instant,
@@ -108,7 +108,7 @@ pub(super) struct History(BTreeMap<String, VecDeque<Point>>);
 
 impl History {
     /// Adds a sample. Free places go to the groups that come first.
-    pub fn add(&mut self, groups: &[GroupLag], at_ms: i64) {
+    pub(super) fn add(&mut self, groups: &[GroupLag], at_ms: i64) {
         let is_recent = |last: &Point| (0..=ABSENCE_MS_MAX).contains(&(at_ms - last.at_ms));
         self.0.retain(|_, points| points.back().is_some_and(is_recent));
         for group in groups {
@@ -123,7 +123,7 @@ impl History {
     }
 
     /// The points of one group, the oldest first.
-    pub fn of(&self, group: &str) -> Vec<Point> {
+    pub(super) fn of(&self, group: &str) -> Vec<Point> {
         self.0.get(group).into_iter().flatten().copied().collect()
     }
 }

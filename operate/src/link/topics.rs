@@ -44,7 +44,7 @@ const IMAGE_WAIT_MAX: Duration = Duration::from_secs(5);
 const SYNCED_PART: i64 = 8;
 
 /// Whether a setting is about replicas and disks, and stays each cluster's own.
-pub fn is_local(name: &str) -> bool {
+pub(crate) fn is_local(name: &str) -> bool {
     ["flush.", "remote.", "local.retention.", "min.insync.", "unclean."]
         .iter()
         .any(|it| name.starts_with(it))
@@ -52,7 +52,7 @@ pub fn is_local(name: &str) -> bool {
 }
 
 /// The settings that a mirror takes from its source's, and those that it cannot take.
-pub fn settings(source: &[Config]) -> (Overrides, Overrides) {
+pub(crate) fn settings(source: &[Config]) -> (Overrides, Overrides) {
     let wanted = source.iter().filter(|it| it.source == "topic" || PINNED.contains(&&*it.name));
     let wanted = wanted.filter(|it| !is_local(&it.name));
     let values = wanted.filter_map(|it| Some((it.name.clone(), it.value.clone()?)));
@@ -70,7 +70,7 @@ pub fn settings(source: &[Config]) -> (Overrides, Overrides) {
 }
 
 /// The warning for a source that gives its topics no ids.
-pub fn warning_without_ids(topics: &[Topic]) -> Option<&'static str> {
+pub(crate) fn warning_without_ids(topics: &[Topic]) -> Option<&'static str> {
     topics.iter().any(|it| id_of(it) == TopicId::ZERO).then_some(
         "it has no topic ids (Kafka before 2.8), so a topic that is deleted and created anew there may be \
          joined to its old mirror: delete that mirror first",
@@ -78,7 +78,7 @@ pub fn warning_without_ids(topics: &[Topic]) -> Option<&'static str> {
 }
 
 /// The test for the topics that a link takes.
-pub fn filter(link: &Link) -> Result<impl Fn(&Topic) -> bool + use<>> {
+pub(crate) fn filter(link: &Link) -> Result<impl Fn(&Topic) -> bool + use<>> {
     let pattern = |text| Pattern::new(text).map_err(Error::Invalid);
     let (included, excluded) = (pattern(&link.topics)?, pattern(&link.excluded_topics)?);
     Ok(move |topic: &Topic| {

@@ -11,7 +11,7 @@ type Read = fn(&Snapshot, &mut Series<'_>);
 
 /// A metric, and all that is generated for it.
 #[derive(Clone, Copy)]
-pub struct Metric {
+pub(super) struct Metric {
     pub name: &'static str,
     /// The names of its labels.
     pub labels: &'static [&'static str],
@@ -24,7 +24,7 @@ pub struct Metric {
 }
 
 /// A panel of the board.
-pub enum Panel {
+pub(super) enum Panel {
     /// A graph: title, Grafana's unit, query. The labels of the result name the lines.
     Graph(&'static str, &'static str, &'static str),
     /// A number at the top: title, query.
@@ -34,7 +34,7 @@ pub enum Panel {
 }
 
 /// A rule for Prometheus.
-pub struct Alert {
+pub(super) struct Alert {
     /// Its name, after `Ringbolt`.
     pub name: &'static str,
     pub query: &'static str,
@@ -49,7 +49,7 @@ pub struct Alert {
 }
 
 /// The fields that a row may leave out.
-pub const PLAIN: Metric = Metric {
+pub(super) const PLAIN: Metric = Metric {
     name: "",
     labels: &[],
     help: "",
@@ -61,7 +61,7 @@ pub const PLAIN: Metric = Metric {
 
 impl Metric {
     /// Its type in Prometheus, which follows from its name.
-    pub fn kind(&self) -> &'static str {
+    pub(super) fn kind(&self) -> &'static str {
         match self.name {
             name if name.ends_with("_total") => "counter",
             name if name.ends_with("_duration_seconds") => "histogram",

@@ -25,20 +25,20 @@ use super::topics::{Counts, TopicSeries, Topics};
 use crate::lag::{self, GroupLag, ShareSample, TopicLag};
 
 /// The label of all that has no series of its own. No topic can have this name.
-pub const OTHER: &str = "(other)";
+pub(super) const OTHER: &str = "(other)";
 /// Most pairs of group and topic with series of their own.
-pub const GROUPS_MAX: usize = 250;
+pub(super) const GROUPS_MAX: usize = 250;
 /// Most bytes of their names together.
-pub const GROUP_NAME_BYTES_MAX: usize = 16 << 10;
+pub(super) const GROUP_NAME_BYTES_MAX: usize = 16 << 10;
 /// Longest name of a group with series of its own, in bytes.
-pub const GROUP_LABEL_BYTES_MAX: usize = 255;
+pub(super) const GROUP_LABEL_BYTES_MAX: usize = 255;
 /// Most pairs of API and error with series of their own.
-pub const ERRORS_MAX: usize = 200;
+pub(super) const ERRORS_MAX: usize = 200;
 /// How long a scrape waits for the shards.
 const SURVEY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The series, and the bytes of labels, that may still be given out.
-pub struct Room {
+pub(super) struct Room {
     pub series: usize,
     pub bytes: usize,
 }
@@ -46,7 +46,7 @@ pub struct Room {
 impl Room {
     /// Takes the room for one series if it is there. Clients choose group ids, and a control
     /// character in one would make some parsers refuse the whole page.
-    pub fn admits(&mut self, labels: &[&str]) -> bool {
+    pub(super) fn admits(&mut self, labels: &[&str]) -> bool {
         if self.series == 0 || labels.iter().any(|label| label.contains(char::is_control)) {
             return false;
         }
@@ -57,14 +57,14 @@ impl Room {
 
 /// One shard's thread.
 #[derive(Clone, Default)]
-pub struct Shard {
+pub(super) struct Shard {
     pub polls: u64,
     pub runnable: u64,
     pub cpu_seconds: f64,
 }
 
 /// One log directory.
-pub struct Dir {
+pub(super) struct Dir {
     pub path: String,
     pub has_failed: bool,
     /// Usable and total bytes.
@@ -74,7 +74,7 @@ pub struct Dir {
 }
 
 /// A broker's bucket, and the tiered partitions that it leads.
-pub struct Bucket {
+pub(super) struct Bucket {
     pub remote: Arc<Remote>,
     pub figures: Figures,
     pub faults: Vec<Fault>,
@@ -95,7 +95,7 @@ impl Bucket {
 
 /// The cluster in a broker's metadata.
 #[derive(Clone, Copy, Default)]
-pub struct Cluster {
+pub(super) struct Cluster {
     pub offset: u64,
     pub topics: u64,
     pub partitions: u64,
@@ -143,10 +143,10 @@ impl Cluster {
 }
 
 /// The names of an API and of an error.
-pub type ErrorKey = (&'static str, &'static str);
+pub(super) type ErrorKey = (&'static str, &'static str);
 
 /// A node at one moment.
-pub struct Snapshot {
+pub(super) struct Snapshot {
     pub event_loop: Option<EventLoop>,
     pub me: BrokerId,
     pub metrics: Arc<Metrics>,
@@ -175,7 +175,7 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// Asks the shards and the kernel.
-    pub fn of(node: &Arc<Node>) -> Snapshot {
+    pub(super) fn of(node: &Arc<Node>) -> Snapshot {
         static KEPT: LazyLock<Mutex<(Topics, BTreeSet<ErrorKey>)>> = LazyLock::new(Mutex::default);
         let (begun, metrics, me) = (Instant::now(), &node.metrics, node.config.node_id);
         // Scrapes take turns, so that the counts of topics arrive in order.
@@ -239,34 +239,40 @@ impl Snapshot {
     }
 
     /// A sum over the shards; `None` unless all have answered.
-    pub fn surveyed(&self, of: fn(&Survey) -> u64) -> Option<u64> {
+    pub(super) fn surveyed(&self, of: fn(&Survey) -> u64) -> Option<u64> {
         (self.surveys.len() == self.metrics.shards.len()).then(|| self.surveys.iter().map(of).sum())
     }
 
     /// The quorum, on a controller.
-    pub fn quorum(&self) -> Option<&Status> {
+    pub(super) fn quorum(&self) -> Option<&Status> {
         self.surveys.iter().find_map(|survey| survey.quorum.as_ref())
     }
 
     /// The number of requests by API.
-    pub fn request_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+    pub(super) fn request_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let local = self.requests.iter().filter(|((_, stage), _)| *stage == Stage::Local);
         local.map(|((api, _), counted)| (*api, counted.count()))
     }
 
     /// One figure of each log directory that has it.
-    pub fn by_dir<T>(&self, of: fn(&DirHealth) -> Option<T>) -> impl Iterator<Item = (&str, T)> {
+    pub(super) fn by_dir<T>(
+        &self,
+        of: fn(&DirHealth) -> Option<T>,
+    ) -> impl Iterator<Item = (&str, T)> {
         self.dirs.iter().filter_map(move |dir| Some((&*dir.path, of(&dir.health)?)))
     }
 
     /// One figure of each topic.
-    pub fn by_topic(&self, of: fn(&TopicSeries) -> u64) -> impl Iterator<Item = (&str, u64)> {
+    pub(super) fn by_topic(
+        &self,
+        of: fn(&TopicSeries) -> u64,
+    ) -> impl Iterator<Item = (&str, u64)> {
         self.topics.iter().map(move |topic| (&*topic.name, of(topic)))
     }
 }
 
 /// The first pairs that occur keep their series for ever, so that the sum of the rest never falls.
-pub fn bound_errors(
+pub(super) fn bound_errors(
     errors: impl Iterator<Item = (ErrorKey, u64)>,
     named: &mut BTreeSet<ErrorKey>,
 ) -> BTreeMap<ErrorKey, u64> {
@@ -281,7 +287,7 @@ pub fn bound_errors(
 }
 
 /// The series of one group on one topic, or of the rest.
-pub struct GroupSeries {
+pub(super) struct GroupSeries {
     group: String,
     topic: String,
     pub is_active: bool,
@@ -290,13 +296,13 @@ pub struct GroupSeries {
 
 impl GroupSeries {
     /// Group and topic.
-    pub fn labels(&self) -> [&str; 2] {
+    pub(super) fn labels(&self) -> [&str; 2] {
         [&self.group, &self.topic]
     }
 }
 
 /// The share groups with most lag, of at most 50 and with 4 KiB of labels.
-pub fn bound_share_groups(groups: &[GroupLag]) -> Vec<(String, ShareSample)> {
+pub(super) fn bound_share_groups(groups: &[GroupLag]) -> Vec<(String, ShareSample)> {
     let mut room = Room { series: 50, bytes: 4 << 10 };
     let shares = groups.iter().filter_map(|group| Some((&group.name, group.share.as_ref()?)));
     let admitted = shares.filter(|(name, it)| {
@@ -307,7 +313,7 @@ pub fn bound_share_groups(groups: &[GroupLag]) -> Vec<(String, ShareSample)> {
 
 /// Groups with members come first, and among them the pairs with most lag. The rest has its lag, and
 /// the longest stall of a group with members, so that the alert covers every group of the sample.
-pub fn bound_groups(groups: &[GroupLag]) -> Vec<GroupSeries> {
+pub(super) fn bound_groups(groups: &[GroupLag]) -> Vec<GroupSeries> {
     let pairs = groups.iter().flat_map(|group| group.topics.iter().map(move |it| (group, it)));
     let mut pairs = Vec::from_iter(pairs);
     pairs.sort_by_key(|(group, (_, sum))| std::cmp::Reverse((group.is_active, sum.lag)));

@@ -10,7 +10,7 @@ use nix::unistd::{Pid, SysconfVar, sysconf};
 
 /// The process.
 #[derive(Default)]
-pub struct Process {
+pub(super) struct Process {
     pub cpu_seconds: Option<f64>,
     /// Seconds since 1970.
     pub start: Option<f64>,
@@ -22,7 +22,7 @@ pub struct Process {
 
 impl Process {
     /// Its figures now.
-    pub fn read() -> Process {
+    pub(super) fn read() -> Process {
         // Worked out once, because dashboards take a change for a restart.
         static START: LazyLock<Option<f64>> = LazyLock::new(|| {
             let up = Duration::from(ClockId::CLOCK_BOOTTIME.now().ok()?).as_secs_f64();
@@ -47,12 +47,12 @@ impl Process {
 }
 
 /// The processor time of one thread of this process.
-pub fn cpu_seconds(thread: Pid) -> Option<f64> {
+pub(super) fn cpu_seconds(thread: Pid) -> Option<f64> {
     Stat::of(&format!("self/task/{thread}")).cpu_seconds()
 }
 
 /// The usable and the total bytes of the volume that holds `path`.
-pub fn space(path: &std::path::Path) -> Option<(u64, u64)> {
+pub(super) fn space(path: &std::path::Path) -> Option<(u64, u64)> {
     let volume = nix::sys::statvfs::statvfs(path).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(volume.fragment_size());
     Some((bytes(volume.blocks_available()), bytes(volume.blocks())))

@@ -12,10 +12,10 @@ mod machine;
 mod share_groups;
 mod tiers;
 
-pub use kafka::KAFKA;
+pub(super) use kafka::KAFKA;
 
 /// The title and the rows of each section.
-pub const SECTIONS: &[(&str, &[Metric])] = &[
+pub(super) const SECTIONS: &[(&str, &[Metric])] = &[
     ("Topics", clients::TOPICS),
     ("Requests", clients::REQUESTS),
     ("Quotas and certificates", access::ACCESS),
@@ -31,6 +31,6 @@ pub const SECTIONS: &[(&str, &[Metric])] = &[
 ];
 
 /// The rows of all sections.
-pub fn all() -> impl Iterator<Item = &'static Metric> {
+pub(super) fn all() -> impl Iterator<Item = &'static Metric> {
     SECTIONS.iter().flat_map(|(_, rows)| *rows)
 }

@@ -10,14 +10,14 @@ use super::table;
 
 /// An exposition format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub(super) enum Format {
     Prometheus,
     OpenMetrics,
 }
 
 impl Format {
     /// The format to which an `Accept` header gives more weight.
-    pub fn accepted(accept: &str) -> Format {
+    pub(super) fn accepted(accept: &str) -> Format {
         let weight = |wanted: &str| {
             let of_offer = |offer: &str| {
                 let mut parts = offer.split(';').map(str::trim);
@@ -33,7 +33,7 @@ impl Format {
     }
 
     /// The value of `Content-Type`.
-    pub fn content_type(self) -> &'static str {
+    pub(super) fn content_type(self) -> &'static str {
         match self {
             Format::Prometheus => "text/plain; version=0.0.4; charset=utf-8",
             Format::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
@@ -42,7 +42,7 @@ impl Format {
 }
 
 /// Every metric of the table; with `kafka_names`, also under Kafka's names.
-pub fn page(snapshot: &Snapshot, format: Format, kafka_names: bool) -> String {
+pub(super) fn page(snapshot: &Snapshot, format: Format, kafka_names: bool) -> String {
     let mut page = String::new();
     let mut family = |name: &str, metric: &Metric| {
         let family = name.strip_suffix("_total").filter(|_| format == Format::OpenMetrics);
@@ -65,7 +65,7 @@ pub fn page(snapshot: &Snapshot, format: Format, kafka_names: bool) -> String {
 
 /// The buckets that a histogram reports.
 #[derive(Clone, Copy)]
-pub enum Buckets {
+pub(super) enum Buckets {
     /// Two for each power of two, from 2 µs to 100 s.
     Fine,
     /// Five of those, from 1 ms to 4 s.
@@ -73,7 +73,7 @@ pub enum Buckets {
 }
 
 /// Takes the series of one metric. Label values come in the order of the row's labels.
-pub struct Series<'p> {
+pub(super) struct Series<'p> {
     page: &'p mut String,
     name: &'p str,
     labels: &'p [&'p str],
@@ -81,27 +81,27 @@ pub struct Series<'p> {
 
 impl Series<'_> {
     /// A series without labels.
-    pub fn one(&mut self, value: impl Display) {
+    pub(super) fn one(&mut self, value: impl Display) {
         self.put(&[], value);
     }
 
     /// A series without labels, if its value is known.
-    pub fn known(&mut self, value: Option<impl Display>) {
+    pub(super) fn known(&mut self, value: Option<impl Display>) {
         value.into_iter().for_each(|value| self.one(value));
     }
 
     /// A series for each value of the only label.
-    pub fn each(&mut self, all: impl IntoIterator<Item = (impl Display, impl Display)>) {
+    pub(super) fn each(&mut self, all: impl IntoIterator<Item = (impl Display, impl Display)>) {
         all.into_iter().for_each(|(label, value)| self.put(&[&label.to_string()], value));
     }
 
     /// One series.
-    pub fn put(&mut self, labels: &[&str], value: impl Display) {
+    pub(super) fn put(&mut self, labels: &[&str], value: impl Display) {
         _ = writeln!(self.page, "{}{} {value}", self.name, self.braced(labels));
     }
 
     /// One histogram, in seconds.
-    pub fn histogram(&mut self, labels: &[&str], counted: &Counted, buckets: Buckets) {
+    pub(super) fn histogram(&mut self, labels: &[&str], counted: &Counted, buckets: Buckets) {
         let (name, labels, mut sum) = (self.name, self.braced(labels), 0);
         let open = labels.strip_suffix('}').map_or("{".into(), |open| format!("{open},"));
         for (at, count) in counted.counts.iter().enumerate() {
@@ -130,6 +130,6 @@ impl Series<'_> {
 }
 
 /// A label's value as it stands between quotes.
-pub fn escape(value: &str) -> String {
+pub(super) fn escape(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

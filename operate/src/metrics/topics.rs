@@ -14,18 +14,18 @@ use net::metrics::survey::Survey;
 use super::snapshot::{OTHER, Room};
 
 /// Most topics with series of their own.
-pub const TOPICS_MAX: usize = 200;
+pub(super) const TOPICS_MAX: usize = 200;
 /// Most bytes of their names together.
-pub const TOPIC_NAME_BYTES_MAX: usize = 10 << 10;
+pub(super) const TOPIC_NAME_BYTES_MAX: usize = 10 << 10;
 /// The time after which the busiest topics are chosen anew.
-pub const TERM: Duration = Duration::from_secs(600);
+pub(super) const TERM: Duration = Duration::from_secs(600);
 
 /// Records in, bytes in, bytes out.
-pub type Counts = [u64; 3];
+pub(super) type Counts = [u64; 3];
 
 /// The series of one topic, or of the rest.
 #[derive(Clone, Debug)]
-pub struct TopicSeries {
+pub(super) struct TopicSeries {
     pub name: Arc<str>,
     pub size: u64,
     pub counts: Counts,
@@ -47,7 +47,7 @@ struct Entry {
 
 /// The memory from one scrape to the next.
 #[derive(Default)]
-pub struct Topics {
+pub(super) struct Topics {
     entries: HashMap<TopicId, Entry>,
     chosen: Option<Instant>,
     other: Counts,
@@ -61,7 +61,7 @@ fn add(sum: &mut Counts, more: Counts) {
 
 impl Topics {
     /// The series after the surveys of all shards.
-    pub fn update(
+    pub(super) fn update(
         &mut self,
         surveys: &[Survey],
         name_of: impl Fn(TopicId) -> Option<Arc<str>>,

@@ -20,7 +20,7 @@ const BUNDLE_BYTES_MAX: usize = 16 << 20;
 const REFERENCES_MAX: usize = 1_000;
 
 /// The way to a registry.
-pub struct Registry {
+pub(crate) struct Registry {
     /// Each of its addresses. The one that has answered last is first.
     servers: Vec<(String, Agent)>,
     authorization: Option<String>,
@@ -30,7 +30,7 @@ pub struct Registry {
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum Format {
+pub(super) enum Format {
     #[default]
     Avro,
     Protobuf,
@@ -38,7 +38,7 @@ pub enum Format {
 }
 
 impl Format {
-    pub fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Format::Avro => "Avro",
             Format::Protobuf => "Protobuf",
@@ -49,7 +49,7 @@ impl Format {
 
 /// A schema with all that it refers to.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Bundle {
+pub(super) struct Bundle {
     pub format: Format,
     pub text: String,
     /// The name and the text of each reference, behind those that it needs itself.
@@ -57,7 +57,7 @@ pub struct Bundle {
 }
 
 /// Why there is no bundle.
-pub enum Lookup {
+pub(super) enum Lookup {
     /// The registry does not have the schema.
     Unknown,
     /// It has one that cannot be used.
@@ -84,7 +84,7 @@ struct Reference {
 impl Registry {
     /// The registry at `urls`, or else the one that the client properties in `file` name. Those may also have a login
     /// and a trust store, under the names of Confluent's clients.
-    pub fn new(urls: Option<&str>, file: Option<&Path>) -> Result<Registry, String> {
+    pub(crate) fn new(urls: Option<&str>, file: Option<&Path>) -> Result<Registry, String> {
         if !cfg!(feature = "schemas") {
             return Err(
                 "this build cannot decode records: it lacks the cargo feature `schemas`".into()

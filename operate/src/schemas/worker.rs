@@ -40,7 +40,7 @@ static CAN_SERVE: AtomicBool = AtomicBool::new(false);
 
 /// A worker, which starts when it is first needed and again after its end.
 #[derive(Default)]
-pub struct Worker {
+pub(crate) struct Worker {
     process: Option<Process>,
     deaths: BTreeMap<SchemaId, u32>,
 }
@@ -145,7 +145,7 @@ fn receive(from: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
 }
 
 /// Runs as a worker until its input ends, if those are the program's `arguments`.
-pub fn serve_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
+pub(crate) fn serve_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
     CAN_SERVE.store(true, Ordering::Relaxed);
     (arguments.get(1..)? == [ARGUMENT]).then(|| match confine().and_then(|()| serve()) {
         Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => ExitCode::FAILURE,

@@ -74,6 +74,8 @@
 //! # Ok::<(), history::HistoryError>(())
 //! ```
 
+#![deny(unreachable_pub)]
+
 use std::collections::BTreeMap;
 use std::io::{self, BufRead};
 use std::sync::Arc;

@@ -18,7 +18,11 @@ type Loads = BTreeMap<i32, Load>;
 impl Plan {
     /// Gives each partition of `topic` `factor` replicas, over as many racks as possible. Fails if
     /// one of them cannot get there now.
-    pub fn set_replication_factor(&mut self, topic: &str, factor: usize) -> Result<(), String> {
+    pub(crate) fn set_replication_factor(
+        &mut self,
+        topic: &str,
+        factor: usize,
+    ) -> Result<(), String> {
         let mut loads = Loads::new();
         for it in &self.after.partitions {
             for replica in &it.replicas {

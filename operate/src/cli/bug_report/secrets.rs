@@ -10,7 +10,7 @@ pub(super) struct Secrets(Vec<String>);
 
 impl Secrets {
     /// Those of these properties files, and of the environment. A file that cannot be read has none.
-    pub fn find<'p>(files: impl Iterator<Item = &'p Path>) -> Secrets {
+    pub(super) fn find<'p>(files: impl Iterator<Item = &'p Path>) -> Secrets {
         let entries = files.filter_map(|path| properties::parse(&read_settings(path).ok()?).ok());
         let entries = Vec::from_iter(entries.flatten());
         // The log of an older release may quote a line that lacks its `=`.
@@ -42,7 +42,7 @@ impl Secrets {
     }
 
     /// The text without them, and without the logins of URLs. A secret does not count where it is only a part of a word.
-    pub fn hide(&self, mut text: String) -> String {
+    pub(super) fn hide(&self, mut text: String) -> String {
         let is_of_word = |c: char| c.is_alphanumeric() || c == '_';
         for secret in &self.0 {
             let (mut hidden, mut copied) = (String::new(), 0);

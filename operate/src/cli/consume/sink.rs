@@ -62,13 +62,13 @@ pub(super) struct Sink<T> {
 
 impl<T> Sink<T> {
     /// An output that watches the reader if it is a pipe.
-    pub fn watched() -> Sink<T> {
+    pub(super) fn watched() -> Sink<T> {
         let capacity = fcntl(io::stdout(), FcntlArg::F_GETPIPE_SZ).ok().map(|it| it as usize);
         Sink { capacity, ..Sink::unwatched() }
     }
 
     /// An output for records that are not committed. Writing to it blocks.
-    pub fn unwatched() -> Sink<T> {
+    pub(super) fn unwatched() -> Sink<T> {
         Sink {
             capacity: None,
             queue: Vec::new(),
@@ -82,28 +82,28 @@ impl<T> Sink<T> {
     }
 
     /// Whether the reader may take only a part of what is written at once. Then each record needs a tag.
-    pub fn is_watched(&self) -> bool {
+    pub(super) fn is_watched(&self) -> bool {
         self.capacity.is_some()
     }
 
     /// Queues the record that `render` appends, or nothing if that fails.
-    pub fn push(&mut self, render: impl FnOnce(&mut Vec<u8>) -> Outcome) -> Outcome {
+    pub(super) fn push(&mut self, render: impl FnOnce(&mut Vec<u8>) -> Outcome) -> Outcome {
         let before = self.queue.len();
         render(&mut self.queue).inspect_err(|_| self.queue.truncate(before))
     }
 
     /// Queues a tag that comes back when the records before it are taken.
-    pub fn mark(&mut self, tag: T) {
+    pub(super) fn mark(&mut self, tag: T) {
         self.tags.push_back((self.written + (self.queue.len() - self.sent) as u64, tag));
     }
 
     /// Says that the user has asked for exactly the queued records, so a reader may leave with the last one.
-    pub fn complete(&mut self) {
+    pub(super) fn complete(&mut self) {
         self.is_complete = true;
     }
 
     /// Drops the queued records of which nothing is written.
-    pub fn discard_unwritten(&mut self) {
+    pub(super) fn discard_unwritten(&mut self) {
         let whole = self.tags.partition_point(|(end, _)| *end <= self.written);
         let boundary = whole.checked_sub(1).map(|last| self.tags[last].0);
         let is_begun = self.sent > 0 && boundary != Some(self.written);
@@ -113,28 +113,28 @@ impl<T> Sink<T> {
     }
 
     /// Whether the reader has gone.
-    pub fn is_closed(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         self.is_closed
     }
 
     /// Whether all queued records are written.
-    pub fn is_flushed(&self) -> bool {
+    pub(super) fn is_flushed(&self) -> bool {
         self.sent == self.queue.len()
     }
 
     /// Whether all queued records are taken.
-    pub fn is_drained(&self) -> bool {
+    pub(super) fn is_drained(&self) -> bool {
         self.tags.back().is_none_or(|(end, _)| *end <= self.progress.taken)
     }
 
     /// The tags of the records that were taken since the last call, in order.
-    pub fn taken(&mut self) -> impl Iterator<Item = T> {
+    pub(super) fn taken(&mut self) -> impl Iterator<Item = T> {
         let count = self.tags.partition_point(|(end, _)| *end <= self.progress.taken);
         self.tags.drain(..count).map(|(_, tag)| tag)
     }
 
     /// Writes the queued records, and waits for room in a watched pipe up to `limit`.
-    pub fn flush(&mut self, limit: Duration) -> Outcome {
+    pub(super) fn flush(&mut self, limit: Duration) -> Outcome {
         let since = Instant::now();
         loop {
             let left = limit.saturating_sub(since.elapsed());
@@ -166,7 +166,7 @@ impl<T> Sink<T> {
     }
 
     /// Waits up to `limit` until the reader has taken all records, or has gone.
-    pub fn drain(&mut self, limit: Duration) -> Outcome {
+    pub(super) fn drain(&mut self, limit: Duration) -> Outcome {
         let since = Instant::now();
         self.flush(limit)?;
         while !self.is_drained() && !self.is_closed && since.elapsed() < limit {

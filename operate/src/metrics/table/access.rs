@@ -6,7 +6,7 @@ use crate::metrics::row::Panel::Graph;
 use crate::metrics::row::{Alert, Metric, PLAIN};
 
 /// The limits that an operator has set on clients and replicas, and the node's own certificates.
-pub const ACCESS: &[Metric] = &[
+pub(super) const ACCESS: &[Metric] = &[
     Metric {
         name: "ringbolt_quota_pauses_total",
         labels: &["quota"],

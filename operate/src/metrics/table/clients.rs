@@ -7,7 +7,7 @@ use crate::metrics::row::{Alert, Metric, PLAIN};
 use crate::metrics::text::Buckets::{Coarse, Fine};
 
 /// Traffic by topic.
-pub const TOPICS: &[Metric] = &[
+pub(super) const TOPICS: &[Metric] = &[
     Metric {
         name: "ringbolt_topic_produced_records_total",
         labels: &["topic"],
@@ -43,7 +43,7 @@ pub const TOPICS: &[Metric] = &[
 ];
 
 /// Requests and connections.
-pub const REQUESTS: &[Metric] = &[
+pub(super) const REQUESTS: &[Metric] = &[
     Metric {
         name: "ringbolt_produce_duration_seconds",
         labels: &["acks"],
@@ -167,7 +167,7 @@ pub const REQUESTS: &[Metric] = &[
 ];
 
 /// The groups that this broker coordinates.
-pub const GROUPS: &[Metric] = &[
+pub(super) const GROUPS: &[Metric] = &[
     Metric {
         name: "ringbolt_group_lag_records",
         labels: &["group", "topic"],

@@ -6,7 +6,7 @@ use crate::metrics::row::Panel::{Count, Graph, Trouble};
 use crate::metrics::row::{Alert, Metric, PLAIN};
 
 /// The replicas of this broker.
-pub const REPLICATION: &[Metric] = &[
+pub(super) const REPLICATION: &[Metric] = &[
     Metric {
         name: "ringbolt_replicas",
         help: "Partitions with a replica on this broker.",
@@ -121,7 +121,7 @@ pub const REPLICATION: &[Metric] = &[
 ];
 
 /// Every broker reports the whole cluster, and every controller the quorum.
-pub const QUORUM: &[Metric] = &[
+pub(super) const QUORUM: &[Metric] = &[
     Metric {
         name: "ringbolt_brokers",
         help: "Brokers of the cluster that are alive.",

@@ -8,7 +8,7 @@ use crate::metrics::row::Panel::{Graph, Trouble};
 use crate::metrics::row::{Alert, Metric, PLAIN};
 
 /// Sick disks, damaged or lost data, hanging transactions, wrong clocks, and brokers that are cut off.
-pub const HEALING: &[Metric] = &[
+pub(super) const HEALING: &[Metric] = &[
     Metric {
         name: "ringbolt_log_dir_stalled",
         labels: &["dir"],

@@ -18,7 +18,7 @@ fn once(node: &Snapshot, out: &mut Series<'_>, of: fn(Cluster) -> u64) {
 }
 
 /// Their rows.
-pub const KAFKA: &[Metric] = &[
+pub(crate) const KAFKA: &[Metric] = &[
     Metric {
         name: "kafka_server_brokertopicmetrics_messagesin_total",
         labels: &["topic"],

@@ -27,7 +27,7 @@ fn lag(led: &[Progress]) -> i64 {
 }
 
 /// The links of this broker's cluster.
-pub const LINKS: &[Metric] = &[
+pub(super) const LINKS: &[Metric] = &[
     Metric {
         name: "ringbolt_link_lag_records",
         labels: &["link"],

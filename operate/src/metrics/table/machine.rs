@@ -7,7 +7,7 @@ use crate::metrics::row::{Alert, Metric, PLAIN};
 use crate::metrics::text::Buckets::Fine;
 
 /// Log directories and their devices.
-pub const STORAGE: &[Metric] = &[
+pub(super) const STORAGE: &[Metric] = &[
     Metric {
         name: "ringbolt_log_dir_usable_bytes",
         labels: &["dir"],
@@ -198,7 +198,7 @@ pub const STORAGE: &[Metric] = &[
 ];
 
 /// Shards and their process.
-pub const PROCESS: &[Metric] = &[
+pub(super) const PROCESS: &[Metric] = &[
     Metric {
         name: "ringbolt_shard_cpu_seconds_total",
         labels: &["shard"],

@@ -4,7 +4,7 @@ use crate::metrics::row::Panel::Graph;
 use crate::metrics::row::{Metric, PLAIN};
 
 /// Deliveries on the partitions that this broker leads, and the share groups that it coordinates.
-pub const SHARE_GROUPS: &[Metric] = &[
+pub(super) const SHARE_GROUPS: &[Metric] = &[
     Metric {
         name: "ringbolt_share_deliveries_total",
         help: "Records that members of share groups have acquired, repeated deliveries included.",

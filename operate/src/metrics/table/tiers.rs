@@ -20,7 +20,7 @@ fn by_kind(node: &Snapshot, of: fn(&Remote) -> &[AtomicU64; 4]) -> Vec<(&'static
 }
 
 /// The tiered partitions that this broker leads, and its requests to the bucket.
-pub const TIERS: &[Metric] = &[
+pub(super) const TIERS: &[Metric] = &[
     Metric {
         name: "ringbolt_tier_local_bytes",
         help: "Bytes of the led tiered partitions on this broker's disks.",
