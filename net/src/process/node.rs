@@ -26,9 +26,13 @@ use crate::cluster::lifelines::{self, Lifelines};
 use crate::cluster::metadata::{self, ControllerAccess, StartError};
 use crate::cluster::{controller_server, report};
 use crate::env::NetEnv;
+use crate::hosted;
 use crate::metrics::survey::Survey;
+use crate::mirror;
 use crate::process::watched::Watched;
-use crate::{hosted, mirror, replica, scaling, server};
+use crate::replica;
+use crate::scaling;
+use crate::server;
 
 /// How long connections may take to end when the broker stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
