@@ -240,23 +240,23 @@ struct SemaphoreState {
     next: Cell<u64>,
     /// The highest number that may proceed.
     now: Watch,
-    /// Numbers of the tasks that left before their turn.
+    /// Numbers of the tasks that left before their permit.
     left: RefCell<BTreeSet<u64>>,
     /// All tasks that ask are of one scheduling group.
     is_private: bool,
-    /// The tasks that may have a turn at a time, less one.
+    /// The tasks that may have a permit at a time, less one.
     further: Cell<u64>,
-    /// So many turns that end let nobody in, because that number was lowered.
+    /// So many permits that are returned let nobody in, because that number was lowered.
     surplus: Cell<u64>,
 }
 
-/// The shared [`Semaphore`] that a task has or waits for. Tasks of other groups may wait behind it, so a
+/// The permits of shared [semaphores](Semaphore) that a task has or waits for. Tasks of other groups may wait behind it, so a
 /// scheduler must not delay it for its own group's sake (priority inheritance).
 #[derive(Default)]
 pub(crate) struct Claims(Option<Rc<()>>);
 
 thread_local! {
-    /// The claims of the task that is being polled. Each of its turns has a clone.
+    /// The claims of the task that is being polled. Each of its permits has a clone.
     static CLAIMS: RefCell<Option<Rc<()>>> = const { RefCell::new(None) };
 }
 
@@ -265,7 +265,7 @@ impl Claims {
         self.0.as_ref().is_some_and(|claims| Rc::strong_count(claims) > 1)
     }
 
-    /// Adds the turns that `poll` asks for.
+    /// Adds the permits that `poll` asks for.
     pub(crate) fn during<T>(&mut self, poll: impl FnOnce() -> T) -> T {
         let outer = CLAIMS.replace(self.0.take());
         let polled = poll();
@@ -274,7 +274,7 @@ impl Claims {
     }
 }
 
-/// One of the [`Semaphore`]; the next one begins when it is dropped.
+/// A permit of a [`Semaphore`]. The next task gets it when it is dropped.
 pub struct SemaphorePermit {
     of: Semaphore,
     number: u64,
@@ -282,56 +282,56 @@ pub struct SemaphorePermit {
 }
 
 impl Semaphore {
-    /// Turns for so many tasks at a time; at least 1.
+    /// A semaphore with so many permits; at least 1.
     pub fn new(at_once: u64) -> Semaphore {
-        let turns = Semaphore::default();
-        turns.resize(at_once);
-        turns
+        let permits = Semaphore::default();
+        permits.resize(at_once);
+        permits
     }
 
-    /// The same for tasks of one scheduling group. They get no precedence over its other tasks.
+    /// A semaphore for the tasks of one scheduling group. They get no precedence over its other tasks.
     pub fn private(at_once: u64) -> Semaphore {
-        let turns =
+        let permits =
             Semaphore(Rc::new(SemaphoreState { is_private: true, ..SemaphoreState::default() }));
-        turns.resize(at_once);
-        turns
+        permits.resize(at_once);
+        permits
     }
 
-    /// Changes how many tasks may have a turn at a time; at least 1. Those that have one keep it.
+    /// Changes how many tasks may have a permit at a time; at least 1. Those that have one keep it.
     pub(crate) fn resize(&self, at_once: u64) {
         let before = self.0.further.replace(at_once - 1) + 1;
         for _ in at_once..before {
-            // A free turn goes at once.
+            // A free permit goes at once.
             let count = if self.is_free() { &self.0.next } else { &self.0.surplus };
             count.update(|count| count + 1);
         }
         (before..at_once).for_each(|_| self.0.release());
     }
 
-    /// Whether a task would get its turn at once.
+    /// Whether a task would get its permit at once.
     pub fn is_free(&self) -> bool {
         self.0.next.get() <= self.0.now.value()
     }
 
-    /// Whether a task waits for its turn, or has given up waiting since the last one began.
+    /// Whether a task waits for its permit, or has given up waiting since the last one was given.
     pub fn has_waiters(&self) -> bool {
         self.0.next.get() > self.0.now.value() + 1
     }
 
-    /// Waits for the next free turn.
+    /// Waits for the next free permit.
     pub async fn take(&self) -> SemaphorePermit {
         let number = self.0.next.replace(self.0.next.get() + 1);
         let claim = || CLAIMS.with_borrow_mut(|claims| claims.get_or_insert_default().clone());
-        let turn =
+        let permit =
             SemaphorePermit { of: self.clone(), number, _claim: (!self.0.is_private).then(claim) };
         // This watch is never closed.
         let _ = self.0.now.reach(number).await;
-        turn
+        permit
     }
 }
 
 impl SemaphorePermit {
-    /// Spends the turn on work for a blocking thread. That work cannot be cancelled, so the turn lasts
+    /// Spends the permit on work for a blocking thread. That work cannot be cancelled, so the permit lasts
     /// until its end, even if the caller stops waiting. Callers that leave would take all threads otherwise.
     pub async fn spawn_blocking<E: Env, T: Send + 'static>(
         self,

@@ -24,7 +24,7 @@ pub enum BlockingQueue {
 }
 
 impl BlockingQueue {
-    /// Most bytes of records that an [`BlockingQueue::Look`] scans; then the scan begins anew as [`BlockingQueue::Long`]. Each two
+    /// Most bytes of records that a [`BlockingQueue::Look`] scans; then the scan begins anew as [`BlockingQueue::Long`]. Each two
     /// bytes may be a header, and 2 KB of zstd hold 33 million of those.
     pub const LOOK_BYTES_MAX: u64 = 8 << 20;
 

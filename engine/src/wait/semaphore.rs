@@ -143,7 +143,7 @@ impl<K: Ord + Copy> State<K> {
 }
 
 impl<K: Ord + Copy + 'static> Permit<K> {
-    /// Spends the permit on work for a blocking thread, like [`SemaphorePermit::spawn_blocking`](super::SemaphorePermit::spawn_blocking).
+    /// Spends the permit on work for a blocking thread, like [`super::SemaphorePermit::spawn_blocking`].
     pub async fn spawn_blocking<E: Env, T: Send + 'static>(
         self,
         env: &E,
