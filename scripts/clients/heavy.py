@@ -18,16 +18,12 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from struct import pack
-from typing import TypeVar
 
 import lz4.frame
 import wire
 import zstandard
 from kafka.record.util import calc_crc32c, encode_varint
 from wire import Reader, blob, text
-
-T = TypeVar("T")
-U = TypeVar("U")
 
 PRODUCE, FETCH, METADATA, FIND_COORDINATOR, JOIN_GROUP, SYNC_GROUP, INIT_PRODUCER_ID, ALTER_CONFIGS = 0, 1, 3, 10, 11, 14, 22, 44
 NOT_READY = {3, 5, 6, 14, 15, 16, 51}  # the topic, the leader or the coordinator
@@ -41,12 +37,12 @@ def array(items: Iterable[bytes]) -> bytes:
     return pack(">i", len(all_items)) + b"".join(all_items)
 
 
-def in_parallel(work: Callable[[T], U], items: Sequence[T]) -> list[U]:
+def in_parallel[T, U](work: Callable[[T], U], items: Sequence[T]) -> list[U]:
     with ThreadPoolExecutor(len(items)) as threads:
         return list(threads.map(work, items))
 
 
-def when_ready(ask: Callable[[], tuple[int, T]]) -> T:
+def when_ready[T](ask: Callable[[], tuple[int, T]]) -> T:
     """Retries as a client does, and fails on any other error."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     while True:

@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import confluent_kafka
 import messages
@@ -23,7 +23,6 @@ import wire
 HERE = Path(__file__).parent
 CLIENTS = ["java", "franz-go", "confluent-kafka"]
 GROUP_RESOURCE = 32
-T = TypeVar("T")
 SCRATCH = tempfile.TemporaryDirectory(prefix="ringbolt-share.")
 
 
@@ -49,7 +48,7 @@ def command(client: str) -> list[str]:
     return [sys.executable, str(HERE / "share_confluent_kafka.py")]
 
 
-def until(what: str, attempt: Callable[[], T], seconds: float = 60) -> T:
+def until[T](what: str, attempt: Callable[[], T], seconds: float = 60) -> T:
     deadline = time.monotonic() + seconds
     while not (result := attempt()):
         assert time.monotonic() < deadline, f"gave up waiting until {what}"

@@ -70,7 +70,7 @@ def steps(page: str, title: str, edits: dict[str, str]) -> Iterator[Command | Fi
             continue
         head, *parts = re.split(r"(?m)^([a-z][\w\[\],-]*)# ((?:.*\\\n)*.*)\n", block)
         assert language == "console" and not head, f"{title} has a block that cannot be played:\n{block}"
-        yield from map(Command, parts[::3], parts[1::3], parts[2::3])
+        yield from map(Command, parts[::3], parts[1::3], parts[2::3], strict=True)
 
 
 def matches(wanted: str, got: str) -> bool:
@@ -88,7 +88,7 @@ def listens(host: str, port: int) -> bool:
 
 
 class Machine:
-    def __init__(self, site: "Site", name: str) -> None:
+    def __init__(self, site: Site, name: str) -> None:
         self.site, self.name, self.root = site, name, site.home / name
         self.log = self.root / "service.log"
         self.loopback = f"127.11.0.{len(site.machines) + 1}"

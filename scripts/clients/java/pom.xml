@@ -40,7 +40,7 @@
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-file</artifactId>
       <!-- Its newest that the registry has. -->
-      <version>4.3.1</version>
+      <version>4.3.2</version>
     </dependency>
     <!-- Without a binding the clients and the broker log nothing, not even errors; log4j's takes half a second to start. -->
     <dependency>
@@ -54,7 +54,7 @@
     <plugins>
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
         <executions>
           <!-- The last client that speaks transactions as they were before KIP-890. -->
           <execution>
