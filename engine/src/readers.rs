@@ -28,7 +28,7 @@ struct Reader {
 
 /// The recent readers of a log.
 #[derive(Debug, Default)]
-pub(crate) struct Readers(SmallVec<[Reader; 1]>);
+pub(crate) struct Readers(SmallVec<Reader, 1>);
 
 impl Readers {
     /// A reader asks for the records from `next` on.

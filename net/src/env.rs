@@ -37,7 +37,7 @@ impl Gathered for Contiguous {
     }
 }
 
-fn slices_of(bytes: &impl Gathered) -> smallvec::SmallVec<[IoSlice<'_>; 8]> {
+fn slices_of(bytes: &impl Gathered) -> smallvec::SmallVec<IoSlice<'_>, 8> {
     bytes.parts().map(IoSlice::new).collect()
 }
 

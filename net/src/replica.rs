@@ -32,8 +32,8 @@ pub const VERSION: i16 = 18;
 
 /// A request of a stream as a frame.
 pub fn encode_ask(ask: &FetchAsk, me: BrokerId, epoch: BrokerEpoch, number: i32) -> Encoded {
-    let parts = SmallVec::<[_; 2]>::from_iter(ask.parts.iter().map(|it| request_part(ask, it)));
-    let (mut topics, mut rest) = (SmallVec::<[_; 1]>::new(), &parts[..]);
+    let parts = SmallVec::<_, 2>::from_iter(ask.parts.iter().map(|it| request_part(ask, it)));
+    let (mut topics, mut rest) = (SmallVec::<_, 1>::new(), &parts[..]);
     for of_topic in ask.parts.chunk_by(|one, next| one.id.topic == next.id.topic) {
         let partitions = rest.split_off(..of_topic.len()).expect("each has its part").into();
         topics.push(RequestTopic {

@@ -30,7 +30,7 @@ pub(crate) fn starting(config: &BrokerConfig) -> std::io::Result<()> {
         let has_reported = HAS_REPORTED.lock().unwrap_or_else(PoisonError::into_inner);
         if !*has_reported {
             tracing::info!("{status}");
-            _ = sd_notify::notify(false, &[Ready, Status(&status)]);
+            _ = sd_notify::notify(&[Ready, Status(&status)]);
         }
     };
     std::thread::Builder::new().name("systemd".into()).spawn(wait).map(drop)
@@ -48,7 +48,7 @@ pub(crate) fn stopping() {
 
 fn report(states: &[NotifyState<'_>]) {
     *HAS_REPORTED.lock().unwrap_or_else(PoisonError::into_inner) = true;
-    if let Err(error) = sd_notify::notify(false, states) {
+    if let Err(error) = sd_notify::notify(states) {
         tracing::warn!(%error, "systemd cannot be notified");
     }
 }

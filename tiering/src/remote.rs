@@ -101,7 +101,7 @@ impl Rate {
     pub(crate) fn charge(&self, bytes: usize, per_second: u64, now: Instant) -> Instant {
         let nanos = (bytes as u128 * 1_000_000_000 / u128::from(per_second.max(1))) as u64;
         let pay = |until: u64| Some(until.max(now.nanos()).saturating_add(nanos));
-        let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay);
+        let before = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, pay);
         Instant::from_nanos(before.unwrap_or(0)).max(now)
     }
 

@@ -91,7 +91,7 @@ pub(super) fn alter(
         || Refusal::new(RefusalKind::InvalidUpdateVersion, "The tier has changed meanwhile.");
     let record = match change {
         TierChange::Commit { id, leader_epoch, previous, tier } => {
-            let before = entry(seen.hard, id, Some(leader_epoch).filter(|_| !is_unfenced))?;
+            let before = entry(seen.hard, id, (!is_unfenced).then_some(leader_epoch))?;
             let follows = before.is_none_or(|it| it.version < tier.version && it.end <= tier.end);
             if (before.map(|it| it.version) != previous || !follows) && !is_unfenced {
                 return Err(stale());

@@ -33,7 +33,7 @@ impl Loads {
         }
         let one_more = |count| (count < LOADS_MAX).then_some(count + 1);
         let class = &self.0[CLASS_BYTES_MAX.partition_point(|max| *max < bytes)];
-        while class.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_err() {
+        while class.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_err() {
             env.sleep_until(env.now().after(LOOK_EVERY)).await;
         }
         Some(Load(class))

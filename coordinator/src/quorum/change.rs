@@ -104,7 +104,7 @@ impl Plan {
             Some(new) => membership.get_node(id) != Some(new),
             None => remove.contains(id),
         };
-        let stale_learners = membership.learner_ids().filter(is_stale).collect();
+        let stale_learners = membership.non_write_voter_ids().filter(is_stale).collect();
         let interim_voters = present.into_iter().filter(|id| !learners.contains_key(id)).collect();
         Ok(Plan { interim_voters, stale_learners, learners, voters })
     }

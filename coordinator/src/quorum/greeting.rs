@@ -217,7 +217,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             leader_commit: None,
         };
         let begin = async {
-            inner.raft.append_entries(ask).await.map_err(|error| error.to_string())?;
+            // Only a higher vote refuses it, and the election then settles who leads.
+            let _ = inner.raft.append_entries(ask).await.map_err(|error| error.to_string())?;
             inner.raft.trigger().elect(false).await.map_err(|error| error.to_string())
         };
         inner.world.within(begin).await.map_err(OpenError::Raft)?;

@@ -12,7 +12,7 @@ use futures_lite::future;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
@@ -146,7 +146,7 @@ impl<E: Env> Line<E> {
         let ask = VoteAskV1 {
             vote: VoteV1::from(&ask.vote),
             last: ask.last_log_id.as_ref().map(LogIdV1::from),
-            transfer: ask.leadership_transfer,
+            transfer: ask.leadership_transfer_from.is_some(),
         };
         let body = if pre { AskBodyV1::PreVote(ask) } else { AskBodyV1::Vote(ask) };
         match self.ask(RPCTypes::Vote, body, option.soft_ttl()).await? {
@@ -175,12 +175,12 @@ impl<E: Env> RaftNetworkV2<Types> for Line<E> {
         &mut self,
         ask: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, Trouble> {
+    ) -> Result<AppendResult<Types>, Trouble> {
         let permitted = self.permitted(&ask);
         if permitted == 0 && !ask.entries.is_empty() {
             return Err(unreachable("it is not introduced yet"));
         }
-        let partly = (permitted < ask.entries.len()).then(|| ask.entries[permitted - 1].log_id);
+        let last_sent = ask.entries[..permitted].last().map(|it| it.log_id).or(ask.prev_log_id);
         let body = AskBodyV1::Append {
             vote: VoteV1::from(&ask.vote),
             previous: ask.prev_log_id.as_ref().map(LogIdV1::from),
@@ -192,17 +192,14 @@ impl<E: Env> RaftNetworkV2<Types> for Line<E> {
             false => self.patience,
         };
         match self.ask(RPCTypes::AppendEntries, body, within).await? {
-            ReplyBodyV1::Appended => Ok(match partly {
-                Some(last) => AppendEntriesResponse::PartialSuccess(Some(last)),
-                None => AppendEntriesResponse::Success,
-            }),
-            ReplyBodyV1::AppendedUpTo(last) => {
-                Ok(AppendEntriesResponse::PartialSuccess(last.map(LogId::from)))
+            ReplyBodyV1::Appended => Ok(Ok(last_sent)),
+            ReplyBodyV1::AppendedUpTo(last) => Ok(Ok(last.map(LogId::from))),
+            ReplyBodyV1::Conflict => {
+                let log_id =
+                    ask.prev_log_id.ok_or_else(|| unreachable("a conflict with no entry"))?;
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }
-            ReplyBodyV1::Conflict => Ok(AppendEntriesResponse::Conflict),
-            ReplyBodyV1::HigherVote(vote) => {
-                Ok(AppendEntriesResponse::HigherVote(Vote::from(vote)))
-            }
+            ReplyBodyV1::HigherVote(vote) => Ok(Err(AppendError::HigherVote(Vote::from(vote)))),
             other => Err(unreachable(format!("an answer to something else: {other:?}"))),
         }
     }

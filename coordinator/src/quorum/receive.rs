@@ -8,10 +8,11 @@ use std::time::Duration;
 use engine::env::{Env, ErrorClass};
 use engine::ids::BrokerId;
 use engine::wait::Watch;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 
 use super::Raft;
@@ -106,9 +107,11 @@ impl<E: Env, S: Memory> Receiving<E, S> {
             }
             AskBodyV1::Identify => Ok(ReplyBodyV1::Identity { word: self.peers.word() }),
             AskBodyV1::PreVote(ask) => {
-                voted(self.raft.pre_vote(vote_request(ask)).await.map_err(ended)?)
+                voted(self.raft.pre_vote(self.vote_request(ask)).await.map_err(ended)?)
             }
-            AskBodyV1::Vote(ask) => voted(self.raft.vote(vote_request(ask)).await.map_err(ended)?),
+            AskBodyV1::Vote(ask) => {
+                voted(self.raft.vote(self.vote_request(ask)).await.map_err(ended)?)
+            }
             AskBodyV1::Append { vote, previous, entries, committed } => {
                 let bytes: usize = entries.iter().map(EntryV1::bytes).sum();
                 let entries: Result<Vec<Entry>, String> =
@@ -144,6 +147,18 @@ impl<E: Env, S: Memory> Receiving<E, S> {
         }
     }
 
+    /// The message says only that a leader has handed over. A term has one leader, and its successor stands in the next
+    /// term. So a late request cannot end the lease of a newer leader.
+    fn vote_request(&self, ask: VoteAskV1) -> VoteRequest<Types> {
+        let (vote, own) = (Vote::from(ask.vote), self.raft.metrics().borrow_watched().vote);
+        let is_successor = ask.transfer && vote.leader_id.term == own.leader_id.term + 1;
+        VoteRequest {
+            vote,
+            last_log_id: ask.last.map(LogId::from),
+            leadership_transfer_from: is_successor.then_some(own),
+        }
+    }
+
     async fn append(
         &self,
         ask: AppendEntriesRequest<Types>,
@@ -152,14 +167,13 @@ impl<E: Env, S: Memory> Receiving<E, S> {
         if !ask.entries.is_empty() {
             self.has_room(self.log.reserve(bytes).await)?;
         }
+        let last_sent = ask.entries.last().map(|it| it.log_id).or(ask.prev_log_id);
         let answer = self.raft.append_entries(ask).await.map_err(ended)?;
         Ok(match answer {
-            AppendEntriesResponse::Success => ReplyBodyV1::Appended,
-            AppendEntriesResponse::PartialSuccess(last) => {
-                ReplyBodyV1::AppendedUpTo(last.as_ref().map(LogIdV1::from))
-            }
-            AppendEntriesResponse::Conflict => ReplyBodyV1::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => ReplyBodyV1::HigherVote(VoteV1::from(&vote)),
+            Ok(last) if last == last_sent => ReplyBodyV1::Appended,
+            Ok(last) => ReplyBodyV1::AppendedUpTo(last.as_ref().map(LogIdV1::from)),
+            Err(AppendError::Conflict { log_id: _, hint: _ }) => ReplyBodyV1::Conflict,
+            Err(AppendError::HigherVote(vote)) => ReplyBodyV1::HigherVote(VoteV1::from(&vote)),
         })
     }
 
@@ -218,14 +232,6 @@ impl<E: Env, S: Memory> Receiving<E, S> {
         // Openraft ignores a snapshot that brings nothing new.
         self.snapshots.discard().await.map_err(|error| RefusalV1::Ended(error.to_string()))?;
         Ok(ReplyBodyV1::Installed { vote: VoteV1::from(&installed.vote) })
-    }
-}
-
-fn vote_request(ask: VoteAskV1) -> VoteRequest<Types> {
-    VoteRequest {
-        vote: Vote::from(ask.vote),
-        last_log_id: ask.last.map(LogId::from),
-        leadership_transfer: ask.transfer,
     }
 }
 

@@ -145,6 +145,16 @@ impl openraft::Instant for Moment {
     fn now() -> Moment {
         Moment(World::current().0.now())
     }
+
+    fn checked_add(&self, by: Duration) -> Option<Moment> {
+        let nanos = self.0.nanos().checked_add(by.as_nanos().try_into().ok()?)?;
+        Some(Moment(Instant::from_nanos(nanos)))
+    }
+
+    fn checked_sub(&self, by: Duration) -> Option<Moment> {
+        let nanos = self.0.nanos().checked_sub(by.as_nanos().try_into().ok()?)?;
+        Some(Moment(Instant::from_nanos(nanos)))
+    }
 }
 
 impl Add<Duration> for Moment {

@@ -83,7 +83,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             leader: metrics.current_leader.filter(|leader| *leader != FOUNDER),
             term: count_of(metrics.current_term),
             voters: membership.voter_ids().map(progress).collect(),
-            learners: membership.learner_ids().map(progress).collect(),
+            learners: membership.non_write_voter_ids().map(progress).collect(),
             end: Offset::new(inner.log.end()),
             high_watermark: Offset::new(high_watermark.max(inner.state.applied.value())),
         }

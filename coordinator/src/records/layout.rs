@@ -39,7 +39,7 @@ macro_rules! kinds {
             match (kind, version) {
                 $(($kind, $version) => {
                     let record = Record::try_from(read::<$layout>(archive)?);
-                    record.map(Some).map_err(|error| error.to_string())
+                    record.map(Some).map_err(|error| format!("{error}"))
                 })*
                 _ => Ok(None),
             }

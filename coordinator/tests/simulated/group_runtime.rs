@@ -348,7 +348,7 @@ fn what_was_acknowledged_survives_a_power_cut() {
                 runtime.loaded().await;
                 let found = fetch(&runtime).await.unwrap().unwrap_or(-1);
                 assert!(found >= known.get(), "seed {seed}: {found}, told {}", known.get());
-                for offset in found + 1.. {
+                for offset in found + 1..i64::MAX {
                     runtime.request(commit(offset)).await.unwrap();
                     known.set(offset);
                 }

@@ -180,7 +180,7 @@ impl<E: Env> Log<E> {
         shared: &Shared<E>,
         expected: Expected,
     ) -> Result<(Log<E>, Recovered), OpenError> {
-        let expected = Some(expected).filter(|_| !is_active(Mutant::TakeGoneForNew));
+        let expected = (!is_active(Mutant::TakeGoneForNew)).then_some(expected);
         Log::open_or_create(env, dir, identity, config, shared, expected).await
     }
 

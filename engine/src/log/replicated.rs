@@ -73,7 +73,7 @@ impl<E: Env> Log<E> {
             base_offset: batch.base_offset(),
             leader_epoch: batch.leader_epoch(),
         };
-        let batches = SmallVec::<[_; 4]>::from_iter(batches.iter().map(|it| (it, stamp(it))));
+        let batches = SmallVec::<_, 4>::from_iter(batches.iter().map(|it| (it, stamp(it))));
         state.ends_transaction = state.config.holds_decisions;
         let put = self.0.put(state, &batches);
         state.ends_transaction = false;

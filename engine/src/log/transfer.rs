@@ -163,7 +163,7 @@ impl<E: Env> Log<E> {
             identity,
             checkpoint: checkpoint.get(),
             committed: committed.get(),
-            config: LogConfig::clone(&config),
+            config: *config,
             start,
             progress,
             segments: segments.iter().map(|segment| segment.detach()).collect(),

@@ -133,7 +133,7 @@ impl<E: Env> Inner<E> {
         let pos = segment.size.get();
         self.ensure_room(pos, len, (kept, now))?;
         // The records go from the request to the cache. Only their headers are made anew.
-        let headers: SmallVec<[Header; 4]> =
+        let headers: SmallVec<Header, 4> =
             run.iter().map(|(batch, at)| batch.stamped(*at)).collect();
         let stamped = || headers.iter().zip(run.iter().map(|(batch, _)| *batch));
         let parts = || stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);
@@ -143,7 +143,7 @@ impl<E: Env> Inner<E> {
         stamped().fold(base, |from, (header, batch)| state.note(segment, from, header, batch, now));
         let mut unjournaled = segment.unjournaled.borrow_mut();
         let before = unjournaled.before(pos);
-        let journal = Some(self.journal()).filter(|_| may_journal);
+        let journal = may_journal.then_some(self.journal());
         let journal = journal.filter(|journal| {
             let at = At { segment: segment.base, pos: pos - before.len() as u64, end };
             let own = stamped().flat_map(|(header, batch)| [header.as_bytes(), batch.payload()]);

@@ -373,15 +373,13 @@ impl Index {
         if !whole && !trust {
             return None;
         }
-        let entry = |row: &[u8]| {
-            let row = Row::ref_from_bytes(row).ok()?;
+        let entry = |row: &Row| {
             let offset = Offset::from_wire(row.offset.get() as i64)?;
             Some(Entry { offset, pos: row.pos.get(), max_before: Timestamp(row.max_before.get()) })
         };
-        let marker = |row: &[u8]| markers::Row::ref_from_bytes(row).ok()?.ended();
         let entries: Vec<_> =
-            rows.chunks_exact(size_of::<Row>()).map(entry).collect::<Option<_>>()?;
-        let markers = ended.chunks_exact(size_of::<markers::Row>()).map(marker);
+            <[Row]>::ref_from_bytes(rows).ok()?.iter().map(entry).collect::<Option<_>>()?;
+        let markers = <[markers::Row]>::ref_from_bytes(ended).ok()?.iter().map(markers::Row::ended);
         let (last, markers) = (entries.last()?.offset, markers.collect::<Option<Vec<_>>>()?);
         self.entries.extend(entries);
         markers.into_iter().for_each(|ended| self.ended.push(ended));

@@ -167,11 +167,7 @@ fn given(dynamic: &Dynamic, name: &'static str) -> impl Iterator<Item = Origin> 
         (dynamic.all.get(name), SOURCE_DYNAMIC_DEFAULT_BROKER),
     ];
     let origin = |(value, source): (Option<&String>, i8)| {
-        Some(Origin {
-            name,
-            value: Some(value?.clone()).filter(|_| !trust::is_secret(name)),
-            source,
-        })
+        Some(Origin { name, value: (!trust::is_secret(name)).then_some(value?.clone()), source })
     };
     places.map(origin).into_iter().flatten()
 }

@@ -59,7 +59,7 @@ pub(crate) struct Fetch {
     min_bytes: usize,
     bytes_max: usize,
     /// The partitions that it names.
-    wants: SmallVec<[(Key, Want); 2]>,
+    wants: SmallVec<(Key, Want), 2>,
     forgotten: Vec<Key>,
     plan: Result<Plan, ErrorCode>,
 }

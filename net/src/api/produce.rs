@@ -62,9 +62,9 @@ pub(crate) struct Produce<E: NetEnv> {
     received_at: Instant,
     /// The length of the request.
     bytes: usize,
-    topics: SmallVec<[Topic; 1]>,
+    topics: SmallVec<Topic, 1>,
     /// The partitions of all topics: each index, and its outcome once that is known.
-    entries: SmallVec<[Entry; 1]>,
+    entries: SmallVec<Entry, 1>,
     /// This shard's part: positions in `entries`, and the appended batches.
     own: Option<(Positions, Appended)>,
     /// The calls to other shards.
@@ -72,7 +72,7 @@ pub(crate) struct Produce<E: NetEnv> {
 }
 
 type Entry = (i32, Option<Outcome>);
-type Positions = SmallVec<[u32; 4]>;
+type Positions = SmallVec<u32, 4>;
 
 /// A call to another shard: the positions of its outcomes, and the pending reply.
 type Sent<E> = (Positions, Awaited<E, Vec<Outcome>>);
@@ -106,7 +106,7 @@ struct Share {
 }
 
 /// By rising owner.
-type Shares = SmallVec<[Share; 1]>;
+type Shares = SmallVec<Share, 1>;
 
 /// The error and the message for all partitions of a topic.
 type Denial = (ErrorCode, &'static str);
@@ -448,7 +448,7 @@ impl<E: NetEnv> Produce<E> {
     /// Takes the batches out of `shares` that have got an outcome since they were resolved.
     fn drop_refused(&self, shares: &mut Shares) {
         let is_open = |at: &u32| self.entries[*at as usize].1.is_none();
-        shares.retain(|Share { positions, parts, .. }| {
+        shares.retain_mut(|Share { positions, parts, .. }| {
             let mut are_open = positions.iter().map(is_open);
             parts.retain(|_| are_open.next() == Some(true));
             positions.retain(|at| is_open(at));
@@ -511,7 +511,7 @@ impl<E: NetEnv> Produce<E> {
             return failure.map_or(Ok(None), |failure| Err(errors::of_produce(failure)));
         }
         let mut named = 0;
-        let mut partitions = SmallVec::<[_; 1]>::with_capacity(self.entries.len());
+        let mut partitions = SmallVec::<_, 1>::with_capacity(self.entries.len());
         for topic in &self.topics {
             let (id, entries) =
                 (topic.found.map(|(id, _)| id), &self.entries[topic.entries.clone()]);
@@ -523,7 +523,7 @@ impl<E: NetEnv> Produce<E> {
             topic_id: topic.id,
             partitions: partitions[topic.entries.clone()].into(),
         });
-        let topics = SmallVec::<[_; 1]>::from_iter(topics);
+        let topics = SmallVec::<_, 1>::from_iter(topics);
         let response = ProduceResponse {
             topics: topics[..].into(),
             node_endpoints: leaders.endpoints().into(),

@@ -277,7 +277,7 @@ impl<E: NetEnv> Partitions<E> {
         let places = self.places.borrow();
         let open =
             all.take(ROUND_ITEMS_MAX).filter_map(|(id, bytes)| Some((places.opened(id)?, bytes)));
-        Partition::prefetch(SmallVec::<[_; ROUND_ITEMS_MAX]>::from_iter(open).iter().copied());
+        Partition::prefetch(SmallVec::<_, ROUND_ITEMS_MAX>::from_iter(open).iter().copied());
     }
 
     /// Why the partition is not open.

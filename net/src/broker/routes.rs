@@ -38,7 +38,7 @@ pub(crate) struct Lease {
 
 struct Leased {
     how: Use,
-    ids: SmallVec<[TopicPartition; 2]>,
+    ids: SmallVec<TopicPartition, 2>,
 }
 
 /// A partition on its way from one shard to another.
@@ -137,7 +137,7 @@ impl Routes {
     pub(crate) fn pin(&self, id: TopicPartition) -> Lease {
         match self.is_fixed() {
             true => Lease::default(),
-            false => self.grant(Leased { how: Use::Write, ids: SmallVec::from_slice(&[id]) }),
+            false => self.grant(Leased { how: Use::Write, ids: SmallVec::from([id]) }),
         }
     }
 

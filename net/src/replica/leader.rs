@@ -355,12 +355,12 @@ impl<E: NetEnv> ReplicaRequest<E> {
     fn encode(&self, mut parts: Vec<Part>) -> Outgoing {
         parts.sort_by_key(|part| part.id);
         let mut records = Vec::with_capacity(parts.iter().map(|part| part.pieces.len()).sum());
-        let partitions = SmallVec::<[_; 2]>::from_iter(parts.iter_mut().map(|part| {
+        let partitions = SmallVec::<_, 2>::from_iter(parts.iter_mut().map(|part| {
             let slot = records.len() as u32;
             records.extend(std::mem::take(&mut part.pieces));
             encode_part(part.id, part.head, &part.outcome, slot)
         }));
-        let (mut topics, mut rest) = (SmallVec::<[_; 1]>::new(), &partitions[..]);
+        let (mut topics, mut rest) = (SmallVec::<_, 1>::new(), &partitions[..]);
         for of_topic in parts.chunk_by(|one, next| one.id.topic == next.id.topic) {
             let partitions = rest.split_off(..of_topic.len()).expect("each has its part").into();
             topics.push(ResponseTopic {

@@ -68,7 +68,7 @@ const ORPHAN_DELAY_MAX: Duration = Duration::from_secs(30);
 const EXPIRED_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The responses of one write.
-type Answers = SmallVec<[Outgoing; 1]>;
+type Answers = SmallVec<Outgoing, 1>;
 
 /// The work that is left of a started request.
 enum Pending<E: NetEnv> {

@@ -83,7 +83,7 @@ impl LongRequests {
     /// Takes `bytes` if they fit. A request that is alone always does.
     pub(crate) fn take(&self, bytes: usize) -> Option<LongRequest> {
         let more = |held| (held == 0 || held + bytes <= self.bytes_max).then_some(held + bytes);
-        self.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
+        self.held.try_update(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
         Some(LongRequest { bytes, held: self.held.clone() })
     }
 }

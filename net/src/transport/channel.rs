@@ -187,7 +187,7 @@ impl<E: NetEnv> Channel<E> {
     /// Writes frames from where their bytes lie.
     pub(crate) async fn write_frames(&self, frames: &[Outgoing]) -> io::Result<()> {
         let runs_max = frames.iter().map(Outgoing::runs_max).sum();
-        let mut parts = SmallVec::<[IoSlice<'_>; 8]>::with_capacity(runs_max);
+        let mut parts = SmallVec::<IoSlice<'_>, 8>::with_capacity(runs_max);
         for frame in frames {
             for run in frame.runs() {
                 match run {

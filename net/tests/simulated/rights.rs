@@ -52,7 +52,7 @@ async fn beside_changes<T>(client: &Client, work: impl Future<Output = T>) -> T 
         ..Default::default()
     }];
     let changes = async {
-        for round in 0.. {
+        for round in 0..u64::MAX {
             on.call(&CreateAclsRequest { creations: (&creations).into() }, 3).await;
             on.call(&DeleteAclsRequest { filters: (&filters).into() }, 3).await;
             client.sleep(Duration::from_micros(round * 701 % PAUSE_MAX)).await;

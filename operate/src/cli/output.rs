@@ -60,7 +60,7 @@ pub(crate) fn table<const N: usize>(
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(heads.map(|head| head.trim_start_matches('>')));
+    table.load_style(presets::NOTHING).set_header(heads.map(|head| head.trim_start_matches('>')));
     let mut long = Vec::new();
     for row in rows {
         table.add_row(row.map(|cell| match printable(&cell) {

@@ -121,8 +121,8 @@ async fn fill(log: &Log<RealEnv>, codec: Codec) -> Result<u64, String> {
     for batch in 0..LOG_BYTES / BATCH_BYTES {
         let mut builder = BatchBuilder::new(u32::MAX).codec(codec);
         while builder.size() < BATCH_BYTES {
-            for eight in value[VALUE_BYTES / 2..].chunks_exact_mut(8) {
-                eight.copy_from_slice(&split_mix(&mut state).to_be_bytes());
+            for eight in value[VALUE_BYTES / 2..].as_chunks_mut().0 {
+                *eight = split_mix(&mut state).to_be_bytes();
             }
             let key = (split_mix(&mut state) % KEYS).to_be_bytes();
             let (key, value) = (Some(&key[..]), Some(&value[..]));

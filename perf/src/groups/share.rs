@@ -30,9 +30,8 @@ fn put_text(bytes: &mut Vec<u8>, text: &str) {
 pub fn assigned(bytes: &[u8], topic: &str) -> Option<Vec<i32>> {
     let head = assignment(topic, &[]).len() - 8;
     let count = bytes.get(head..head + 4)?.try_into().ok().map(i32::from_be_bytes)?;
-    let partitions = bytes.get(head + 4..)?.chunks_exact(4).take(count as usize);
-    let partitions: Vec<i32> =
-        partitions.map(|four| i32::from_be_bytes(four.try_into().expect("four bytes"))).collect();
+    let partitions = bytes.get(head + 4..)?.as_chunks().0.iter().take(count as usize);
+    let partitions: Vec<i32> = partitions.map(|four| i32::from_be_bytes(*four)).collect();
     (assignment(topic, &partitions) == bytes).then_some(partitions)
 }
 

@@ -5,7 +5,9 @@
 
 use std::num::NonZeroU32;
 
-use cbc::cipher::{BlockCipher, BlockDecryptMut, InnerIvInit, KeyInit, block_padding::Pkcs7};
+use cbc::cipher::{
+    BlockCipherDecrypt, BlockModeDecrypt, InnerIvInit, KeyInit, block_padding::Pkcs7,
+};
 use der::asn1::{AnyRef, OctetString};
 use der::{Decode, DecodeOwned, Encode, Sequence};
 use pkcs12::kdf::{Pkcs12KeyType, derive_key};
@@ -132,11 +134,11 @@ fn derive(
 
 fn open<C>(key: &[u8], iv: &[u8], sealed: &[u8]) -> Option<Bytes>
 where
-    C: BlockCipher + BlockDecryptMut + KeyInit,
+    C: BlockCipherDecrypt + KeyInit,
 {
     let cipher = cbc::Decryptor::inner_iv_slice_init(C::new_from_slice(key).ok()?, iv).ok()?;
     let mut bytes = Bytes::new(sealed.to_vec());
-    let len = cipher.decrypt_padded_mut::<Pkcs7>(&mut bytes).ok()?.len();
+    let len = cipher.decrypt_padded::<Pkcs7>(&mut bytes).ok()?.len();
     bytes.truncate(len);
     // One wrong password in 256 gives a valid padding.
     AnyRef::from_der(&bytes).is_ok().then_some(bytes)

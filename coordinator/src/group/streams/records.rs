@@ -142,7 +142,7 @@ fn put_tasks<'t>(
         let epochs = Vec::from_iter(epochs.by_ref().take(partitions.len()));
         let tagged =
             (0, Writer::content(|out| put_list(out, &epochs, |epoch, out| out.i32(**epoch))));
-        out.tagged(Some(tagged).filter(|_| !epochs.is_empty()).as_slice());
+        out.tagged((!epochs.is_empty()).then_some(tagged).as_slice());
     }
 }
 
@@ -183,7 +183,7 @@ impl Epochs {
         // Kafka's hash of the topics. A new coordinator raises the epoch anyway.
         out.i64(0);
         let validated = (0, self.validated_topology.to_be_bytes().to_vec());
-        out.tagged(Some(validated).filter(|_| self.validated_topology != -1).as_slice());
+        out.tagged((self.validated_topology != -1).then_some(validated).as_slice());
     }
 
     fn load(from: &mut Reader<'_>) -> Loaded<Epochs> {

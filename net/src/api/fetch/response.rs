@@ -37,9 +37,9 @@ pub(super) fn encode<E: NetEnv>(
         (shard.0.sessions.borrow_mut(), Leaders::new(&image, listener).told_by(shard.options().me));
     let count = |read: &SlotRead| read.part.read.as_ref().map_or(0, |found| found.pieces.len());
     let mut pieces = Vec::with_capacity(reads.iter().map(count).sum());
-    let mut partitions = SmallVec::<[ResponsePartition<'_>; 2]>::with_capacity(view.listed().len());
+    let mut partitions = SmallVec::<ResponsePartition<'_>, 2>::with_capacity(view.listed().len());
     // Consecutive partitions of one topic: its number in the view, and where they end.
-    let mut runs = SmallVec::<[(u32, usize); 2]>::new();
+    let mut runs = SmallVec::<(u32, usize), 2>::new();
     let (mut reads, mut key) = (reads.iter_mut().peekable(), None);
     for (at, slot) in view.listed() {
         let mut nothing = Found::default();
@@ -87,7 +87,7 @@ pub(super) fn encode<E: NetEnv>(
     }
     assert!(reads.next().is_none(), "each read is of a listed slot");
     let mut start = 0;
-    let topics = SmallVec::<[_; 1]>::from_iter(runs.into_iter().map(|(topic, end)| {
+    let topics = SmallVec::<_, 1>::from_iter(runs.into_iter().map(|(topic, end)| {
         let partitions = partitions[std::mem::replace(&mut start, end)..end].into();
         match view.key_of(topic) {
             TopicKey::Name(name) => {

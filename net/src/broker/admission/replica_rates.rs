@@ -60,7 +60,7 @@ impl Throttle {
             let nanos = u128::from(bytes as u64) * 1_000_000_000 / u128::from(rate.max(1));
             let nanos = u64::try_from(nanos).unwrap_or(u64::MAX);
             let pay = |until: u64| Some(until.max(now.nanos()).saturating_add(nanos).min(longest));
-            let _ = account.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay);
+            let _ = account.try_update(Ordering::Relaxed, Ordering::Relaxed, pay);
         }
     }
 }

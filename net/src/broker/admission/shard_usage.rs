@@ -110,7 +110,7 @@ impl<E: Env> Ledger for ShardUsage<E> {
         let after = |before: u64| Instant::from_nanos(before).max(now).after(cost);
         let add = |before| (!cost.is_zero()).then(|| after(before).nanos());
         let (Ok(before) | Err(before)) =
-            account.paid_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+            account.paid_at.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
         meter.pause(after(before).since(now))
     }
 }

@@ -113,7 +113,7 @@ impl ShareSessions {
     ) -> Result<&mut ShareSession, ErrorCode> {
         self.close(key);
         let one_more = |count| (count < max).then_some(count + 1);
-        let counted = self.count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
+        let counted = self.count.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
         counted.map_err(|_| ErrorCode::ShareSessionLimitReached)?;
         self.by_peer.entry(peer).or_default().insert(key.clone());
         let session = ShareSession {

@@ -143,8 +143,8 @@ pub struct ProduceCall {
 }
 
 /// The batches of a request for one shard.
-pub type Parts = SmallVec<[Part; 1]>;
-type Tickets = SmallVec<[Result<Ticket, Failure>; 1]>;
+pub type Parts = SmallVec<Part, 1>;
+type Tickets = SmallVec<Result<Ticket, Failure>, 1>;
 
 /// One partition's record set.
 pub struct Part {

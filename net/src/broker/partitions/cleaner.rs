@@ -99,7 +99,7 @@ struct Turn(Arc<AtomicUsize>);
 impl Turn {
     fn take(busy: &Arc<AtomicUsize>, max: usize) -> Option<Turn> {
         let add_one = |count| (count < max).then_some(count + 1);
-        let taken = busy.fetch_update(Ordering::AcqRel, Ordering::Acquire, add_one);
+        let taken = busy.try_update(Ordering::AcqRel, Ordering::Acquire, add_one);
         taken.is_ok().then(|| Turn(busy.clone()))
     }
 }

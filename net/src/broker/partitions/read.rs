@@ -104,7 +104,7 @@ pub(crate) struct ReadPart {
 }
 
 /// The batches of one partition. Those of the cache lie in one or two runs, mostly.
-pub(crate) type Pieces = SmallVec<[Piece; 2]>;
+pub(crate) type Pieces = SmallVec<Piece, 2>;
 
 /// Whole batches.
 #[derive(Debug, Default)]

@@ -552,7 +552,7 @@ impl<E: Env> Stores<E> {
         let Some(at) = self.place(log.identity()).filter(is_due) else { return false };
         // The last writes of closed logs run concurrently.
         let is_last = !log.is_open();
-        let _turn = Some(self.extents[at].background.take().await).filter(|_| !is_last);
+        let _turn = (!is_last).then_some(self.extents[at].background.take().await);
         let written = self.extents[at].write(env, &self.dirs.all[at].path, log).await;
         if let Err(error) = self.checked(at, written) {
             tracing::debug!(id = %log.identity(), %error, "the extent of a log was not stored");

@@ -115,7 +115,7 @@ pub(super) fn set(of: &Subject, confirm: Confirm, values: BTreeMap<&str, &str>) 
     let mut text = format!("{plan}Set {} for {}.", list(values.keys()), known.resource);
     let (mut shown, mut unused) = (BTreeMap::new(), Vec::new());
     for (name, value) in &values {
-        let value = Some(*value).filter(|_| !known.is_secret(name));
+        let value = (!known.is_secret(name)).then_some(*value);
         shown.insert(name, value);
         text +=
             &format!("\n  {name} = {}", value.map_or("[hidden]".into(), |it| explained(name, it)));

@@ -193,7 +193,7 @@ impl<T> Sink<T> {
             return Ok(0);
         }
         let unread = rustix::io::ioctl_fionread(io::stdout())?;
-        let open_at = Some(before).filter(|_| !self.is_closed);
+        let open_at = (!self.is_closed).then_some(before);
         self.progress.observe(self.written, unread, open_at, Instant::now());
         if self.is_complete && self.is_flushed() && unread == 0 {
             self.progress.taken = self.written;
@@ -217,7 +217,7 @@ fn a_read_is_taken_once_the_reader_reads_on_or_waits_for_more() {
     let mut progress = Progress { read: 0, read_at: start, taken: 0 };
     let mut look = |written, unread, lingers: u32, is_open: bool| {
         let now = start + LINGER * lingers;
-        progress.observe(written, unread, Some(now).filter(|_| is_open), now);
+        progress.observe(written, unread, is_open.then_some(now), now);
         progress.taken
     };
     assert_eq!(look(100, 100, 9, true), 0, "nothing is read");

@@ -32,7 +32,7 @@ pub(super) trait Unawaited {
 
 struct Post<P> {
     posted: P,
-    vectors: SmallVec<[libc::iovec; 4]>,
+    vectors: SmallVec<libc::iovec, 4>,
     message: libc::msghdr,
 }
 

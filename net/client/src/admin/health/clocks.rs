@@ -34,7 +34,7 @@ pub(super) fn findings(all: &Each<i32, Healing>) -> Vec<Finding> {
         let finding = Finding::new(Severity::Warning, "wrong-clock", "wrong-clock", text);
         let command =
             Some("timedatectl set-ntp true    # on the machine whose clock is wrong".into());
-        Finding { broker: Some(id).filter(|_| role == "Broker"), command, ..finding }
+        Finding { broker: (role == "Broker").then_some(id), command, ..finding }
     };
     clocks.into_iter().map(of).chain(jumps(all)).collect()
 }
