@@ -129,13 +129,6 @@ pub const FEATURES: &[Feature] = &[
     feature(TRANSACTION_VERSION, 0, 2, 2),
 ];
 
-/// The levels supported by brokers that report none: the releases up to `metadata.version` 25.
-pub const SILENT: &[(&str, FeatureRange)] = &[
-    ("eligible.leader.replicas.version", FeatureRange { min: 0, max: 1 }),
-    (GROUP_VERSION, FeatureRange { min: 0, max: 1 }),
-    (METADATA_VERSION, FeatureRange { min: 7, max: 25 }),
-];
-
 /// Levels of `metadata.version` with records that the previous level cannot read. A cluster cannot
 /// be downgraded below them.
 pub const NO_WAY_BACK: &[i16] = &[GROUP_SETTINGS, ACCESS, NEWER_SETTINGS, OWNERS];

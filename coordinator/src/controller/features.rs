@@ -7,7 +7,7 @@ use engine::mutants::active;
 use super::{Controller, FeatureUpdate, Mutant, Refusal, RefusalKind, Registration, UpgradeKind};
 use crate::cluster::features::{
     DEFAULTS_VERSION, FEATURES, FeatureRange, LINK_VERSION, METADATA_VERSION, NO_WAY_BACK,
-    SHARE_VERSION, SILENT, TIER_VERSION, feature_named,
+    SHARE_VERSION, TIER_VERSION, feature_named,
 };
 use crate::cluster::{Cluster, Record};
 use crate::machine::Observed;
@@ -64,11 +64,7 @@ pub(super) fn check_ranges(
     cluster: &Cluster,
     registration: &Registration,
 ) -> Result<BTreeMap<String, FeatureRange>, Refusal> {
-    let mut ranges = registration.features.clone();
-    if ranges.is_empty() {
-        let silent = SILENT.iter().map(|(name, range)| (name.to_string(), *range));
-        ranges = silent.collect();
-    }
+    let ranges = registration.features.clone();
     let new = cluster.feature(METADATA_VERSION) == 0;
     let begun: Vec<_> = initial(&ranges).filter(|_| new).collect();
     for (name, level) in cluster.features().chain(begun) {

@@ -98,8 +98,7 @@ pub enum Request {
         partitions: Vec<IsrChange>,
     },
     /// A leader cannot continue in its leader epoch: another replica must lead, or the same one in
-    /// a new epoch. Brokers of the first release send this after they drop batches on a full
-    /// device, and later ones when no follower reaches them.
+    /// a new epoch. A broker sends this when no follower reaches it.
     BumpLeaderEpoch {
         /// The leader.
         broker: BrokerId,
@@ -248,7 +247,7 @@ pub struct Registration {
     pub incarnation: Incarnation,
     /// Its data directory.
     pub directory: DirectoryId,
-    /// The feature levels that it supports, by name. Empty: those of this release.
+    /// The feature levels that it supports, by name.
     pub features: BTreeMap<String, FeatureRange>,
     /// The data that its last shutdown may have lost.
     pub lost: Loss,

@@ -128,10 +128,6 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         let timeout = inner.options.election_timeout;
         let reply = call(&inner.env, &inner.outbox, address, ask, timeout).await?;
         let directory = Directory(reply.directory);
-        if let ReplyBodyV1::Refused(RefusalV1::Unreadable(_)) = reply.body {
-            // An older release, which remembers nothing.
-            return Some((directory, None));
-        }
         match inner.peers.check(id, &reply).await {
             Ok(Ok(())) => {}
             Ok(Err(refusal @ Refusal::OldCopy)) => {

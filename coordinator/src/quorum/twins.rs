@@ -67,8 +67,6 @@ impl<E: Env, S: Memory> Receiving<E, S> {
         match reply.map(|reply| reply.body) {
             Some(ReplyBodyV1::Identity { word }) if word == Some(claim.word) => Listener::Claimant,
             Some(ReplyBodyV1::Identity { .. }) => Listener::Twin(address.to_owned()),
-            // An older release cannot tell.
-            Some(ReplyBodyV1::Refused(RefusalV1::Unreadable(_))) => Listener::Claimant,
             Some(_) => Listener::Unclear,
             None => Listener::Absent,
         }

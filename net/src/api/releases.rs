@@ -74,7 +74,7 @@ pub(super) fn of_dir(dir: &LogDir) -> HealthOfDir<'static> {
     }
 }
 
-/// The answers of the voters that are no brokers. One that is silent, or older than 0.2.0, is left out.
+/// The answers of the voters that are no brokers. One that is silent is left out.
 pub(super) async fn of_controllers<E: NetEnv>(shard: &Shard<E>) -> Vec<ReleaseOfNode<'static>> {
     let heard = shard.state::<Heard>();
     let _turn = heard.turns.take().await;

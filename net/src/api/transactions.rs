@@ -14,7 +14,7 @@ use coordinator::transaction::request::{
     AddPartitions, Described, EndTxn, List, Listed, Missing, Producer, Reply, Request,
 };
 use coordinator::transaction::state::State;
-use engine::ids::{PartitionIndex, ProducerEpoch, ProducerId, TopicPartition};
+use engine::ids::{PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use wire::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -161,7 +161,8 @@ async fn add<E: NetEnv>(
     let known = |topic: AddPartitionsToTxnTopic<'_>| {
         let image = &shard.image();
         authorize_topic(context, topic.name).is_ok()
-            && is_same_topic(image, topic.name, topic.topic_id)
+            // Kafka's own form of the request has no topic id.
+            && (topic.topic_id == TopicId::ZERO || is_same_topic(image, topic.name, topic.topic_id))
             && topic.partitions.iter().all(|index| exists(image, topic.name, index))
     };
     if !transaction.topics.iter().all(known) {

@@ -209,7 +209,7 @@ async fn write_there<E: NetEnv>(
         coordinator_epoch: marker.coordinator_epoch,
         transaction_version: if marker.bumped { BUMPS_VERSION } else { 0 },
     };
-    let request = WriteTxnMarkersRequest { markers: vec![written].into(), ..Default::default() };
+    let request = WriteTxnMarkersRequest { markers: vec![written].into() };
     let failed = || partitions.iter().map(|_| ErrorCode::RequestTimedOut).collect();
     let answer =
         match shard.partitions().peers.call(shard, leader, &request, VERSION, ANSWER_MAX).await {

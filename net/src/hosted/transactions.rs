@@ -154,12 +154,12 @@ pub(crate) async fn confirm<E: NetEnv>(
     }
 }
 
-/// Whether the coordinator's image and a leader mean the same topic by a name. An older leader gives no id.
+/// Whether the coordinator's image and a leader mean the same topic by a name.
 ///
 /// Markers go by name. A coordinator that has not seen yet that a topic was created again would write them to the
 /// deleted topic, or nowhere. The transaction would stay open in the new one for good.
 pub(crate) fn is_same_topic(image: &Image, name: &str, id: TopicId) -> bool {
-    id == TopicId::ZERO || image.topic(name).is_some_and(|topic| topic.id == id)
+    image.topic(name).is_some_and(|topic| topic.id == id)
 }
 
 async fn confirm_there<E: NetEnv>(

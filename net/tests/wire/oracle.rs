@@ -140,7 +140,6 @@ const RENAMED: &[(&str, &str, &str)] = &[
 
 /// Fields of ours that are newer than the other codec, or private (which it passes on unread).
 const NEWER: &[(&str, &str)] = &[
-    ("AddPartitionsToTxnRequest", "blocking_producers"),
     ("AddPartitionsToTxnRequest", "coordinator_epoch_min"),
     ("AddPartitionsToTxnRequest", "topic_id"),
     ("ApiVersionsRequest", "cluster_id"),
@@ -169,7 +168,6 @@ const NEWER: &[(&str, &str)] = &[
     ("ShareAcknowledgeResponse", "acquisition_lock_timeout_ms"),
     ("ShareFetchRequest", "is_renew_ack"),
     ("ShareFetchRequest", "share_acquire_mode"),
-    ("WriteTxnMarkersRequest", "tenant"),
     ("TxnOffsetCommitRequest", "topic_id"),
     ("TxnOffsetCommitResponse", "topic_id"),
     ("WriteTxnMarkersRequest", "transaction_version"),
@@ -522,7 +520,7 @@ mod newer {
             coordinator_epoch: 4,
             transaction_version: 2,
         }];
-        let request = WriteTxnMarkersRequest { markers: (&markers).into(), tenant: -1 };
+        let request = WriteTxnMarkersRequest { markers: (&markers).into() };
         let bytes = hex("0200000000000000090003010205686974730300000000000000030000000004020000");
         golden(&request, 2, &bytes);
     }

@@ -26,8 +26,6 @@ message! {
         v3_and_below_producer_epoch: i16 [..=3],
         /// The partitions, by topic.
         v3_and_below_topics: Array<'a, AddPartitionsToTxnTopic<'a>> [..=3],
-        /// Ignored. With it, an older release of Ringbolt asks to abort the transactions of these producers.
-        blocking_producers: Array<'a, i64> [4.., tag 10_000],
     }
 
     /// Which partitions to add to one transaction.

@@ -14,8 +14,6 @@ message! {
     {
         /// By transaction.
         markers: Array<'a, WritableTxnMarker<'a>>,
-        /// Ignored. With it, an older release of Ringbolt names the client that the markers count for.
-        tenant: i64 [1.., tag 10_000] = -1,
     }
 
     /// The end of one transaction.

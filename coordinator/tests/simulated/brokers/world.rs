@@ -362,7 +362,7 @@ impl World {
             cluster: None,
             incarnation: node.incarnation,
             directory: node.directory,
-            features: if node.is_new { ranges() } else { BTreeMap::new() },
+            features: if node.is_new { ranges() } else { older_ranges() },
             lost: node.past.lost,
             previous: Some(node.past.previous().to_vec()),
             succeeds: node.past.lost == Loss::Nothing,
@@ -805,6 +805,16 @@ impl World {
 /// The features that a broker of the new release supports.
 fn ranges() -> BTreeMap<String, FeatureRange> {
     FEATURES.iter().map(|one| (one.name.to_string(), one.range)).collect()
+}
+
+/// The features of the release that the cluster is upgraded from.
+fn older_ranges() -> BTreeMap<String, FeatureRange> {
+    let all = [
+        ("eligible.leader.replicas.version", 0, 1),
+        ("group.version", 0, 1),
+        ("metadata.version", 7, 25),
+    ];
+    all.into_iter().map(|(name, min, max)| (name.into(), FeatureRange { min, max })).collect()
 }
 
 /// Whether a broker was said to have all that was acknowledged.

@@ -258,7 +258,7 @@ impl Admin {
         ids.map(|id| (id, self.describe_health(id, &DescribeHealthRequest::default()))).collect()
     }
 
-    /// The releases of the dedicated controllers, by id, as one broker hears them. One that is silent or older than 0.2.0 has none.
+    /// The releases of the dedicated controllers, by id, as one broker hears them. One that is silent has none.
     pub fn controller_releases(&mut self, broker: i32) -> Result<BTreeMap<i32, Release>> {
         let mut request = DescribeHealthRequest::default();
         (request.damaged_max, request.asks_controllers) = (0, true);

@@ -190,7 +190,7 @@ impl Admin {
             coordinator_epoch: open.coordinator_epoch.max(0),
             ..Default::default()
         };
-        let request = WriteTxnMarkersRequest { markers: vec![marker].into(), ..Default::default() };
+        let request = WriteTxnMarkersRequest { markers: vec![marker].into() };
         self.retry(|admin| {
             let to = only(admin.leaders_of(std::slice::from_ref(&open.id))?)?;
             admin.call_once(to, &request, |response| {

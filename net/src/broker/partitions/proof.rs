@@ -50,7 +50,7 @@ impl Checked {
         }
     }
 
-    /// `None` if the response is that of an earlier release.
+    /// `None` if an offset of the response is negative.
     fn of(response: &ReadReplicaResponse<'_>) -> Option<Checked> {
         let range = |start, end| Some(Offset::from_wire(start)?..Offset::from_wire(end)?);
         Some(Checked {
@@ -200,12 +200,7 @@ impl<E: NetEnv> Partitions<E> {
                 Some((holdings, first)) => {
                     let mut unseen =
                         progress.checked.get(&witness).copied().unwrap_or(first)..Offset::MAX;
-                    let check = async |from| {
-                        let checked = self.ask_to_check(broker, id, from).await?;
-                        checked.ok_or_else(|| {
-                            "runs a release that cannot prove what it has".to_owned()
-                        })
-                    };
+                    let check = async |from| self.ask_to_check(broker, id, from).await;
                     let compared = self.compare(id, holdings, &mut unseen, check).await;
                     progress.checked.insert(witness, unseen.start);
                     is_lacked |= matches!(compared, Err(Unproven::Lacks(_)));
@@ -237,20 +232,22 @@ impl<E: NetEnv> Partitions<E> {
         all
     }
 
-    /// Has another broker check its replica; `None`: it is open, and its release checks nothing.
+    /// Has another broker check its replica.
     async fn ask_to_check(
         &self,
         broker: BrokerId,
         id: TopicPartition,
         from: Offset,
-    ) -> Result<Option<Checked>, String> {
+    ) -> Result<Checked, String> {
         let (topic_id, partition, offset) = (id.topic, id.partition.0, from.to_wire());
         let request = ReadReplicaRequest { topic_id, partition, offset, only_checks: true };
         let frame = self.peers.call(&self.cx, broker, &request, 0, ANSWER_MAX).await;
         let frame = frame.map_err(|_| "does not answer")?;
         let response: ReadReplicaResponse<'_> = frame.decode(0).map_err(|_| "does not answer")?;
         match response.error_code {
-            ErrorCode::None | ErrorCode::OffsetOutOfRange => Ok(Checked::of(&response)),
+            ErrorCode::None => {
+                Checked::of(&response).ok_or_else(|| "answers with invalid offsets".into())
+            }
             ErrorCode::ReplicaNotAvailable => Err("has not opened its replica".into()),
             ErrorCode::KafkaStorageError => Err("cannot read its replica".into()),
             other => Err(format!("answers {other:?}")),

@@ -152,8 +152,7 @@ fn markers_for_what_is_not_there_are_refused() {
         let marker =
             WritableTxnMarker { producer_id: 5, topics: (&topics).into(), ..Default::default() };
         let markers = [marker];
-        let answer =
-            on.call(&WriteTxnMarkersRequest { markers: (&markers).into(), tenant: -1 }, 1).await;
+        let answer = on.call(&WriteTxnMarkersRequest { markers: (&markers).into() }, 1).await;
         let response: WriteTxnMarkersResponse<'_> = answer.read();
         let told = response.markers.first().expect("one marker");
         let codes: Vec<Vec<_>> = told
@@ -228,9 +227,7 @@ fn an_operator_may_abort_a_transaction_but_not_commit_it() {
                 topics: (&topics).into(),
                 ..Default::default()
             }];
-            let answer = on
-                .call(&WriteTxnMarkersRequest { markers: (&markers).into(), tenant: -1 }, 1)
-                .await;
+            let answer = on.call(&WriteTxnMarkersRequest { markers: (&markers).into() }, 1).await;
             let response: WriteTxnMarkersResponse<'_> = answer.read();
             let topic = response.markers.first().and_then(|told| told.topics.first()).expect("one");
             assert_eq!(topic.partitions.first().expect("one").error_code, code);

@@ -30,7 +30,7 @@ fn a_marker_is_refused_for_good_only_by_committed_records() {
         let topics = vec![WritableTxnMarkerTopic { name: "t", partition_indexes: vec![0].into() }];
         let marker =
             WritableTxnMarker { producer_id: id.0, topics: topics.into(), ..Default::default() };
-        let request = WriteTxnMarkersRequest { markers: vec![marker].into(), tenant: -1 };
+        let request = WriteTxnMarkersRequest { markers: vec![marker].into() };
         let heal = async {
             world.sleep(200).await;
             world.net.heal();
