@@ -37,7 +37,7 @@ use consumer::topics::View;
 use offsets::OffsetTable;
 use offsets::pending::Pending;
 use offsets::sweep::{self, Sweep};
-use records::bytes::STRING_BYTES_MAX;
+use crate::primitives::STRING_BYTES_MAX;
 use records::{OffsetKey, OffsetValue, Record};
 use request::{
     ANSWER_BYTES_MAX, Described, FetchOffsets, Fetched, GroupFault, Heartbeat, Join, Joined, Leave,

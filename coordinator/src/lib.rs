@@ -45,6 +45,7 @@ pub mod link;
 pub mod machine;
 pub mod metadata;
 pub mod observer;
+mod primitives;
 pub mod quorum;
 mod re2;
 pub mod records;

@@ -23,11 +23,11 @@ use source::Source;
 const LINE: [&str; 13] = [
     "engine",
     "replication",
+    "wire",
     "coordinator",
     "security",
     "tiering",
     "history",
-    "wire",
     "config",
     "client",
     "net",

@@ -30,7 +30,6 @@ use engine::time::Timestamp;
 
 use super::assignor::Partitions;
 
-pub(crate) mod bytes;
 pub mod classic;
 pub mod config;
 pub mod convert;

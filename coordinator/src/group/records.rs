@@ -16,13 +16,10 @@ use std::sync::Arc;
 use engine::ids::{LeaderEpoch, TopicId};
 use engine::time::Timestamp;
 
-use super::consumer::bytes::BytesError;
 use super::{consumer, share, streams};
 use crate::machine::Stored;
-
-pub(crate) mod bytes;
-
-use bytes::{Reader, Writer};
+pub use crate::primitives::RecordError;
+use crate::primitives::{Reader, Writer};
 
 /// One record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,51 +104,16 @@ pub struct MemberValue {
     pub assignment: Arc<[u8]>,
 }
 
-/// Why a record of a known type cannot be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RecordError {
-    /// It has no key.
-    #[error("no key")]
-    NoKey,
-    /// It ends early.
-    #[error("it ends early")]
-    Short,
-    /// A length makes no sense.
-    #[error("an invalid length")]
-    Length,
-    /// Text that is not UTF-8.
-    #[error("text that is not UTF-8")]
-    Text,
-    /// Null where a value is required.
-    #[error("null where a value is required")]
-    Null,
-    /// A version of the value that is not known here.
-    #[error("version {0} of the value is not known")]
-    Version(i16),
-}
-
-impl From<BytesError> for RecordError {
-    fn from(error: BytesError) -> RecordError {
-        match error {
-            BytesError::Short => RecordError::Short,
-            BytesError::Length => RecordError::Length,
-            BytesError::Text => RecordError::Text,
-            BytesError::Null => RecordError::Null,
-            BytesError::Version(version) => RecordError::Version(version),
-        }
-    }
-}
-
 const NONE: i64 = -1;
 const TOPIC_ID_TAG: u32 = 0;
 
 impl OffsetKey {
     fn store(&self) -> Vec<u8> {
-        let mut key = Writer::new(1);
+        let mut key = Writer::plain(1);
         key.string(&self.group);
         key.string(&self.topic);
         key.i32(self.partition);
-        key.0
+        key.finish()
     }
 
     fn load(mut key: Reader<'_>) -> Result<OffsetKey, RecordError> {
@@ -166,7 +128,7 @@ impl OffsetKey {
 impl OffsetValue {
     fn store(&self) -> Vec<u8> {
         // Only version 1 can say when it expires.
-        let mut value = Writer::new(if self.expires.is_some() { 1 } else { 3 });
+        let mut value = Writer::plain(if self.expires.is_some() { 1 } else { 3 });
         value.i64(self.offset);
         if self.expires.is_none() {
             value.i32(self.leader_epoch.map_or(-1, |epoch| epoch.0));
@@ -176,9 +138,9 @@ impl OffsetValue {
         if let Some(expires) = self.expires {
             value.i64(expires.0);
         } else if let Some(id) = self.topic_id {
-            value.0.extend_from_slice(&id.bytes()[..]);
+            value.uuid(id.bytes());
         }
-        value.0
+        value.finish()
     }
 
     fn load(bytes: &[u8]) -> Result<OffsetValue, RecordError> {
@@ -188,10 +150,13 @@ impl OffsetValue {
         let metadata = value.string()?.into();
         let committed = Timestamp(value.i64()?);
         let expires = if version == 1 { value.i64()? } else { NONE };
-        let id = match version {
-            3 => Some(value.rest()).filter(|rest| !rest.is_empty()),
-            _ => value.tagged_field(TOPIC_ID_TAG)?,
-        };
+        let mut id = (version == 3).then(|| value.rest()).filter(|rest| !rest.is_empty());
+        value.tagged(|tag, field| {
+            if tag == TOPIC_ID_TAG {
+                id.get_or_insert(field.rest());
+            }
+            Ok(())
+        })?;
         let id = id.map(<[u8; 16]>::try_from).transpose().map_err(|_| RecordError::Length)?;
         Ok(OffsetValue {
             offset,
@@ -206,13 +171,13 @@ impl OffsetValue {
 
 impl ClassicValue {
     fn store(&self) -> Vec<u8> {
-        let mut value = Writer::new(3);
+        let mut value = Writer::plain(3);
         value.string(&self.protocol_type);
         value.i32(self.generation);
         value.nullable_string(self.protocol.as_deref());
         value.nullable_string(self.leader.as_deref());
         value.i64(self.since.map_or(NONE, |since| since.0));
-        value.i32(i32::try_from(self.members.len()).expect("bounded by the batch"));
+        value.count(self.members.len());
         for member in &self.members {
             value.string(&member.id);
             value.nullable_string(member.instance.as_deref());
@@ -223,7 +188,7 @@ impl ClassicValue {
             value.bytes(&member.subscription);
             value.bytes(&member.assignment);
         }
-        value.0
+        value.finish()
     }
 
     fn load(bytes: &[u8]) -> Result<ClassicValue, RecordError> {
@@ -237,7 +202,7 @@ impl ClassicValue {
         let count = value.count(if version >= 4 { 10 } else { 18 })?;
         let members = (0..count).map(|_| MemberValue::load(version, &mut value));
         let members = members.collect::<Result<_, _>>()?;
-        value.tagged()?;
+        value.skip_tagged()?;
         let since = (since != NONE).then_some(Timestamp(since));
         Ok(ClassicValue { protocol_type, generation, protocol, leader, since, members })
     }
@@ -253,7 +218,7 @@ impl MemberValue {
         let session_ms = value.i32()?;
         let subscription = value.bytes()?.into();
         let assignment = value.bytes()?.into();
-        value.tagged()?;
+        value.skip_tagged()?;
         Ok(MemberValue {
             id,
             instance: instance.map(String::from),
@@ -269,9 +234,9 @@ impl MemberValue {
 
 /// A value of a version that is known.
 fn open(bytes: &[u8]) -> Result<(i16, Reader<'_>), RecordError> {
-    match Reader::new(bytes)? {
+    match Reader::plain(bytes)? {
         (version @ 0..=3, value) => Ok((version, value)),
-        (4, value) => Ok((4, value.flexible())),
+        (4, value) => Ok((4, value.compact())),
         (version, _) => Err(RecordError::Version(version)),
     }
 }
@@ -285,9 +250,9 @@ impl Stored for Record {
                 (Some(key.store()), value.as_ref().map(OffsetValue::store))
             }
             Record::Classic(group, value) => {
-                let mut key = Writer::new(2);
+                let mut key = Writer::plain(2);
                 key.string(group);
-                (Some(key.0), value.as_ref().map(|value| value.store()))
+                (Some(key.finish()), value.as_ref().map(|value| value.store()))
             }
             Record::Consumer(record) => {
                 let (key, value) = record.store();
@@ -307,7 +272,7 @@ impl Stored for Record {
 
     fn load(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Record, RecordError> {
         let whole = key.ok_or(RecordError::NoKey)?;
-        let (kind, mut key) = Reader::new(whole)?;
+        let (kind, mut key) = Reader::plain(whole)?;
         Ok(match kind {
             0 | 1 => {
                 Record::Offset(OffsetKey::load(key)?, value.map(OffsetValue::load).transpose()?)

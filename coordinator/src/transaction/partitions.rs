@@ -10,7 +10,7 @@ use engine::mutants::is_active;
 use super::request::{AddPartitions, Fault, Missing, Producer};
 use super::state::{State, Transaction};
 use super::{Mutant, Transactions, Volatile, remember};
-use crate::group::records::bytes::STRING_BYTES_MAX;
+use crate::primitives::STRING_BYTES_MAX;
 use crate::machine::{Observed, Outcome};
 
 /// Decides for one transaction after the other.

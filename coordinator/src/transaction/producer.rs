@@ -9,7 +9,7 @@ use engine::mutants::is_active;
 use super::request::{Fault, InitProducerId, Producer};
 use super::state::{EPOCH_MAX, State, Transaction};
 use super::{Mutant, Transactions, Volatile, end, remember};
-use crate::group::records::bytes::STRING_BYTES_MAX;
+use crate::primitives::STRING_BYTES_MAX;
 use crate::machine::{Observed, Outcome};
 
 /// The producer that the transactional id has from now on.

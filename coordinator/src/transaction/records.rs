@@ -12,7 +12,7 @@ use engine::time::Timestamp;
 
 use super::request::Producer;
 use super::state::{State, Transaction};
-use crate::group::consumer::bytes::{BytesError, Reader, Writer};
+use crate::primitives::{self, Reader, Writer};
 use crate::machine::Stored;
 
 /// One record.
@@ -32,7 +32,7 @@ pub enum RecordError {
     NoKey,
     /// Its bytes cannot be decoded.
     #[error(transparent)]
-    Bytes(#[from] BytesError),
+    Bytes(#[from] primitives::RecordError),
     /// No transaction is ever written in this state.
     #[error("state {0} is not known")]
     State(i8),
@@ -74,14 +74,14 @@ fn store(transaction: &Transaction) -> Vec<u8> {
     let ids = [id(PREVIOUS_ID, transaction.previous_id), id(NEXT_ID, transaction.next_id)];
     let tagged: Vec<_> = ids.into_iter().chain([version]).flatten().collect();
     value.tagged(&tagged);
-    value.bytes
+    value.finish()
 }
 
 fn load(bytes: &[u8]) -> Result<Transaction, RecordError> {
     let mut value = match Reader::plain(bytes)? {
         (0, value) => value,
         (1, value) => value.compact(),
-        (version, _) => return Err(BytesError::Version(version).into()),
+        (version, _) => return Err(primitives::RecordError::Version(version).into()),
     };
     let producer = Producer { id: ProducerId(value.i64()?), epoch: ProducerEpoch(value.i16()?) };
     if producer.id.0 < 0 || producer.epoch.0 < 0 {
@@ -136,7 +136,7 @@ impl Stored for Record {
             Record::Transaction(id, transaction) => {
                 let mut key = Writer::plain(0);
                 key.string(id);
-                (Some(key.bytes), transaction.as_deref().map(store))
+                (Some(key.finish()), transaction.as_deref().map(store))
             }
             Record::Unknown(version) => (Some(version.to_be_bytes().into()), None),
         }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 
 use super::{CONSUMER, Live};
-use crate::group::records::RecordError;
-use crate::group::records::bytes::Reader;
+use crate::primitives::RecordError;
+use crate::primitives::Reader;
 
 /// Most topics that are looked at when a generation begins, in all subscriptions that differ: some
 /// milliseconds.
@@ -92,7 +92,7 @@ impl Live {
 pub(in crate::group) fn read_topics(
     metadata: &[u8],
 ) -> Result<impl Iterator<Item = Result<&str, RecordError>>, RecordError> {
-    let (_, mut subscription) = Reader::new(metadata)?;
+    let (_, mut subscription) = Reader::plain(metadata)?;
     let count = subscription.count(2)?;
     Ok((0..count).map(move |_| subscription.string()))
 }
@@ -100,7 +100,7 @@ pub(in crate::group) fn read_topics(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::group::records::bytes::Writer;
+    use crate::primitives::Writer;
 
     fn topics(metadata: &[u8]) -> Result<Vec<&str>, RecordError> {
         read_topics(metadata)?.collect()
@@ -123,17 +123,18 @@ mod tests {
 
     #[test]
     fn topics_are_read_and_nothing_is_believed() {
-        let mut bytes = Writer::new(3);
+        let mut bytes = Writer::plain(3);
         bytes.i32(2);
         bytes.string("a");
         bytes.string("bc");
         bytes.bytes(b"user data, and more that later versions say");
-        assert_eq!(topics(&bytes.0).unwrap(), ["a", "bc"]);
+        let bytes = bytes.finish();
+        assert_eq!(topics(&bytes).unwrap(), ["a", "bc"]);
         for cut in 0..11 {
-            assert!(topics(&bytes.0[..cut]).is_err(), "{cut}");
+            assert!(topics(&bytes[..cut]).is_err(), "{cut}");
         }
-        let mut huge = Writer::new(0);
+        let mut huge = Writer::plain(0);
         huge.i32(i32::MAX);
-        assert_eq!(topics(&huge.0), Err(RecordError::Short));
+        assert_eq!(topics(&huge.finish()), Err(RecordError::Short));
     }
 }

@@ -80,7 +80,7 @@ pub enum UpgradeError {
         /// The member.
         member: String,
         /// Why.
-        error: super::bytes::BytesError,
+        error: crate::primitives::RecordError,
     },
     /// The members would lose their assignments' user data. Kafka Streams shuts down without it.
     #[error("its members have an assignor of their own, with user data")]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use engine::ids::PartitionIndex;
 
-use super::bytes::{BytesError, Reader, Writer};
+use crate::primitives::{RecordError, Reader, Writer};
 
 /// The protocol type of consumers.
 pub const CONSUMER: &str = "consumer";
@@ -34,7 +34,7 @@ const VERSION_MAX: i16 = 3;
 
 impl Subscription {
     /// Reads a subscription and ignores trailing bytes.
-    pub fn read(bytes: &[u8]) -> Result<Subscription, BytesError> {
+    pub fn read(bytes: &[u8]) -> Result<Subscription, RecordError> {
         let (version, mut reader) = open(bytes)?;
         let topics = reader.list(2, |topic| topic.string().map(String::from))?;
         reader.nullable_bytes()?;
@@ -79,7 +79,7 @@ fn named_entries(mut reader: Reader<'_>, of: &[u8]) -> usize {
 }
 
 /// An impossible count is 0, so that reading the list reports it.
-fn entries(count: Result<i32, BytesError>, of: &[u8]) -> usize {
+fn entries(count: Result<i32, RecordError>, of: &[u8]) -> usize {
     count.ok().and_then(|it| usize::try_from(it).ok()).filter(|it| *it <= of.len()).unwrap_or(0)
 }
 
@@ -89,7 +89,7 @@ pub fn version(subscription: &[u8]) -> i16 {
 }
 
 /// Reads a consumer's assignment. Empty bytes are an empty assignment.
-pub fn read_assignment(bytes: &[u8]) -> Result<Named, BytesError> {
+pub fn read_assignment(bytes: &[u8]) -> Result<Named, RecordError> {
     if bytes.is_empty() { Ok(Named::new()) } else { named(&mut open(bytes)?.1) }
 }
 
@@ -110,20 +110,20 @@ pub fn write_assignment(version: i16, partitions: &Named) -> Vec<u8> {
         partitions.iter().for_each(|partition| writer.i32(partition.0));
     }
     writer.nullable_bytes(None);
-    writer.bytes
+    writer.finish()
 }
 
-fn open(bytes: &[u8]) -> Result<(i16, Reader<'_>), BytesError> {
+fn open(bytes: &[u8]) -> Result<(i16, Reader<'_>), RecordError> {
     let (version, reader) = Reader::plain(bytes)?;
-    if version >= 0 { Ok((version, reader)) } else { Err(BytesError::Version(version)) }
+    if version >= 0 { Ok((version, reader)) } else { Err(RecordError::Version(version)) }
 }
 
-fn named(reader: &mut Reader<'_>) -> Result<Named, BytesError> {
+fn named(reader: &mut Reader<'_>) -> Result<Named, RecordError> {
     let topics: Vec<(String, Vec<PartitionIndex>)> = reader.list(6, |topic| {
         let name: String = topic.string()?.into();
         // Users of the result compare the name once for each partition.
         if name.len() > crate::cluster::names::TOPIC_NAME_BYTES_MAX {
-            return Err(BytesError::Length);
+            return Err(RecordError::Length);
         }
         Ok((name, topic.list(4, |partition| partition.i32().map(PartitionIndex))?))
     })?;
@@ -137,7 +137,7 @@ fn named(reader: &mut Reader<'_>) -> Result<Named, BytesError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ::bytes::BytesMut;
+    use bytes::BytesMut;
     use kafka_protocol::messages as theirs;
     use kafka_protocol::messages::TopicName;
     use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
@@ -167,7 +167,7 @@ mod tests {
         for version in 0..=3 {
             let mut said = theirs::ConsumerProtocolSubscription::default()
                 .with_topics(["t", "other"].map(StrBytes::from_static_str).to_vec())
-                .with_user_data(Some(::bytes::Bytes::from_static(b"whatever")));
+                .with_user_data(Some(bytes::Bytes::from_static(b"whatever")));
             if version >= 1 {
                 said = said.with_owned_partitions(vec![owned.clone()]);
             }
@@ -194,7 +194,7 @@ mod tests {
             newer.extend(b"more");
             assert_eq!(Subscription::read(&newer).expect("readable").version, 3);
         }
-        assert_eq!(Subscription::read(&[0xff, 0xff, 0, 0]), Err(BytesError::Version(-1)));
+        assert_eq!(Subscription::read(&[0xff, 0xff, 0, 0]), Err(RecordError::Version(-1)));
     }
 
     #[test]
@@ -221,6 +221,6 @@ mod tests {
         }
         assert_eq!(read_assignment(&[]), Ok(Named::new()));
         // A count that lies costs nothing.
-        assert_eq!(read_assignment(&[0, 1, 0x7f, 0xff, 0xff, 0xff]), Err(BytesError::Short));
+        assert_eq!(read_assignment(&[0, 1, 0x7f, 0xff, 0xff, 0xff]), Err(RecordError::Short));
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use engine::ids::TopicId;
 use engine::mutants::is_active;
 
-use super::bytes::STRING_BYTES_MAX;
+use crate::primitives::STRING_BYTES_MAX;
 use super::pending::PendingGroup;
 use super::records::{Change, Current, MemberState, MemberValue};
 use super::topics::Postponed;

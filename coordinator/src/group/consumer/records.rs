@@ -13,7 +13,7 @@ use std::sync::Arc;
 use engine::ids::{PartitionIndex, TopicId};
 use engine::time::Timestamp;
 
-use super::bytes::{BytesError, Reader, Writer};
+use crate::primitives::{RecordError, Reader, Writer};
 use super::names::Names;
 use crate::group::assignor::Partitions;
 
@@ -186,7 +186,7 @@ impl Record {
     }
 
     /// The key and the value as they stand in the log. Names and ids must fit
-    /// [`super::bytes::STRING_BYTES_MAX`].
+    /// [`crate::primitives::STRING_BYTES_MAX`].
     pub fn store(&self) -> (Vec<u8>, Option<Vec<u8>>) {
         let group = &*self.group;
         match &self.change {
@@ -211,10 +211,10 @@ impl Record {
     }
 
     /// The record of a key and a value; the key's type must be one that [`Record::knows`].
-    pub fn load(key: &[u8], value: Option<&[u8]>) -> Result<Record, BytesError> {
+    pub fn load(key: &[u8], value: Option<&[u8]>) -> Result<Record, RecordError> {
         let (key_type, mut key) = Reader::plain(key)?;
         if !Record::knows(key_type) {
-            return Err(BytesError::Version(key_type));
+            return Err(RecordError::Version(key_type));
         }
         let group = key.string()?.into();
         let mut second = || key.string().map(Arc::<str>::from);
@@ -239,7 +239,7 @@ fn key(key_type: i16, group: &str, second: Option<&str>) -> Vec<u8> {
     if let Some(second) = second {
         key.string(second);
     }
-    key.bytes
+    key.finish()
 }
 
 impl GroupValue {
@@ -254,10 +254,10 @@ impl GroupValue {
             tags.push((1, created.0.to_be_bytes().to_vec()));
         }
         value.tagged(&tags);
-        value.bytes
+        value.finish()
     }
 
-    fn load(bytes: &[u8]) -> Result<GroupValue, BytesError> {
+    fn load(bytes: &[u8]) -> Result<GroupValue, RecordError> {
         let mut value = Reader::flexible(bytes, VERSION)?;
         let epoch = value.i32()?;
         let (mut topics_hash, mut created) = (0, NONE);
@@ -291,10 +291,10 @@ fn store_topics(topics: &[TopicValue]) -> Vec<u8> {
         value.tagged(&[]);
     }
     value.tagged(&[]);
-    value.bytes
+    value.finish()
 }
 
-fn load_topics(bytes: &[u8]) -> Result<Vec<TopicValue>, BytesError> {
+fn load_topics(bytes: &[u8]) -> Result<Vec<TopicValue>, RecordError> {
     let mut value = Reader::flexible(bytes, VERSION)?;
     let topics = value.list(23, |topic| {
         let read = TopicValue {
@@ -329,10 +329,10 @@ impl MemberValue {
         value.nullable_string(self.assignor.as_deref());
         let classic = self.classic.iter().map(|classic| (0, classic.store()));
         value.tagged(&classic.collect::<Vec<_>>());
-        value.bytes
+        value.finish()
     }
 
-    fn load(bytes: &[u8]) -> Result<MemberValue, BytesError> {
+    fn load(bytes: &[u8]) -> Result<MemberValue, RecordError> {
         let mut value = Reader::flexible(bytes, VERSION)?;
         let owned = |text: Option<&str>| text.map(String::from);
         let mut member = MemberValue {
@@ -372,7 +372,7 @@ impl ClassicMember {
         })
     }
 
-    fn load(value: &mut Reader<'_>) -> Result<Option<ClassicMember>, BytesError> {
+    fn load(value: &mut Reader<'_>) -> Result<Option<ClassicMember>, RecordError> {
         if value.i8()? < 0 {
             return Ok(None);
         }
@@ -391,10 +391,10 @@ fn store_epoch(epoch: i32) -> Vec<u8> {
     let mut value = Writer::flexible(VERSION);
     value.i32(epoch);
     value.tagged(&[]);
-    value.bytes
+    value.finish()
 }
 
-fn load_epoch(bytes: &[u8]) -> Result<i32, BytesError> {
+fn load_epoch(bytes: &[u8]) -> Result<i32, RecordError> {
     let mut value = Reader::flexible(bytes, VERSION)?;
     let epoch = value.i32()?;
     value.tagged(|_, _| Ok(()))?;
@@ -411,10 +411,10 @@ fn store_target(partitions: &Partitions) -> Vec<u8> {
         value.tagged(&[]);
     }
     value.tagged(&[]);
-    value.bytes
+    value.finish()
 }
 
-fn load_target(bytes: &[u8]) -> Result<Partitions, BytesError> {
+fn load_target(bytes: &[u8]) -> Result<Partitions, RecordError> {
     let mut value = Reader::flexible(bytes, VERSION)?;
     let mut partitions: Partitions = value.list(18, |entry| {
         let topic = TopicId::from_bytes(entry.uuid()?);
@@ -442,7 +442,7 @@ fn store_assigned(value: &mut Writer, assigned: &Assigned) {
 }
 
 /// Partitions; those without an epoch of their own are taken to have been given at `epoch`.
-fn load_assigned(value: &mut Reader<'_>, epoch: i32) -> Result<Assigned, BytesError> {
+fn load_assigned(value: &mut Reader<'_>, epoch: i32) -> Result<Assigned, RecordError> {
     let mut assigned: Assigned = value.list(18, |entry| {
         let topic = TopicId::from_bytes(entry.uuid()?);
         let partitions: Vec<_> = entry.list(4, |p| p.i32().map(PartitionIndex))?;
@@ -469,10 +469,10 @@ impl Current {
         store_assigned(&mut value, &self.assigned);
         store_assigned(&mut value, &self.revoking);
         value.tagged(&[]);
-        value.bytes
+        value.finish()
     }
 
-    fn load(bytes: &[u8]) -> Result<Current, BytesError> {
+    fn load(bytes: &[u8]) -> Result<Current, RecordError> {
         let mut value = Reader::flexible(bytes, VERSION)?;
         let epoch = value.i32()?;
         let current = Current {
@@ -495,10 +495,10 @@ impl PatternValue {
         value.i64(self.version);
         value.i64(self.resolved.0);
         value.tagged(&[]);
-        value.bytes
+        value.finish()
     }
 
-    fn load(bytes: &[u8]) -> Result<PatternValue, BytesError> {
+    fn load(bytes: &[u8]) -> Result<PatternValue, RecordError> {
         let mut value = Reader::flexible(bytes, VERSION)?;
         let read = PatternValue {
             topics: Arc::new(value.list(1, |topic| topic.string().map(String::from))?),

@@ -8,7 +8,7 @@ use crate::group::classic::context::ClassicContext;
 use crate::group::consumer::topics::{Topics, View};
 use crate::group::mutant::Mutant;
 use crate::group::offsets::sweep::TOMBSTONE_BYTES;
-use crate::group::records::bytes::STRING_BYTES_MAX;
+use crate::primitives::STRING_BYTES_MAX;
 use crate::group::records::{OffsetKey, OffsetValue, Record};
 use crate::group::request::{CommitOffsets, DeleteOffsets, GroupFault, Outcomes, Reply, expiry};
 use crate::group::{Group, Replicated, streams};

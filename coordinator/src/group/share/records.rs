@@ -15,8 +15,8 @@ use engine::ids::{PartitionIndex, TopicId, TopicPartition};
 
 use super::window::{Cause, Snapshot, StoredRun, StoredState};
 use crate::group::assignor::Partitions;
-use crate::group::records::RecordError;
-use crate::group::records::bytes::{Reader, Writer};
+use crate::primitives::RecordError;
+use crate::primitives::{Reader, Writer};
 
 const EPOCH: i16 = 10_000;
 const MEMBER: i16 = 10_001;
@@ -102,10 +102,6 @@ impl Change {
     }
 }
 
-fn put_count(out: &mut Writer, count: usize) {
-    out.i32(i32::try_from(count).expect("bounded by the request"));
-}
-
 fn topic_id(from: &mut Reader<'_>) -> Result<TopicId, RecordError> {
     from.bytes()?.try_into().map(TopicId::from_bytes).map_err(|_| RecordError::Length)
 }
@@ -115,16 +111,16 @@ fn unsigned(from: &mut Reader<'_>) -> Result<u64, RecordError> {
 }
 
 fn store_value<T>(value: &Option<T>, store: impl FnOnce(&T, &mut Writer)) -> Option<Vec<u8>> {
-    let mut out = Writer::new(0);
+    let mut out = Writer::plain(0);
     store(value.as_ref()?, &mut out);
-    Some(out.0)
+    Some(out.finish())
 }
 
 fn load_value<'a, T>(
     bytes: Option<&'a [u8]>,
     load: impl FnOnce(&mut Reader<'a>) -> Result<T, RecordError>,
 ) -> Result<Option<T>, RecordError> {
-    match bytes.map(Reader::new).transpose()? {
+    match bytes.map(Reader::plain).transpose()? {
         None => Ok(None),
         Some((0, mut from)) => load(&mut from).map(Some),
         Some((version, _)) => Err(RecordError::Version(version)),
@@ -138,12 +134,12 @@ impl Member {
         out.nullable_string(self.rack.as_deref());
         out.string(&self.client_id);
         out.string(&self.client_host);
-        put_count(out, self.topics.len());
+        out.count(self.topics.len());
         self.topics.iter().for_each(|name| out.string(name));
-        put_count(out, self.assignment.len());
+        out.count(self.assignment.len());
         for (topic, partitions) in &self.assignment {
             out.bytes(topic.bytes());
-            put_count(out, partitions.len());
+            out.count(partitions.len());
             partitions.iter().for_each(|index| out.i32(index.0));
         }
     }
@@ -173,16 +169,16 @@ impl Member {
 impl Snapshot {
     /// Its bytes, in the log and between brokers.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let mut out = Writer::new(0);
+        let mut out = Writer::plain(0);
         out.i64(self.start as i64);
-        put_count(&mut out, self.runs.len());
+        out.count(self.runs.len());
         for run in &self.runs {
             let state =
                 STATES.iter().position(|state| *state == run.state).expect("all are listed");
             out.i64(run.end as i64);
             out.i32((state as i32) << 16 | i32::from(run.deliveries));
         }
-        out.0
+        out.finish()
     }
 
     /// The snapshot that has these bytes. Its runs must ascend.
@@ -227,7 +223,7 @@ impl Record {
 
     /// Its key and value.
     pub fn store(&self) -> (Vec<u8>, Option<Vec<u8>>) {
-        let mut key = Writer::new(match self.change {
+        let mut key = Writer::plain(match self.change {
             Change::Epoch(_) => EPOCH,
             Change::Member(..) => MEMBER,
             Change::Topic(..) => TOPIC,
@@ -253,12 +249,12 @@ impl Record {
                 store_value(state, PartitionState::store)
             }
         };
-        (key.0, value)
+        (key.finish(), value)
     }
 
     /// The record with this key, whose type it [knows](Record::knows), and this value.
     pub fn load(key: &[u8], value: Option<&[u8]>) -> Result<Record, RecordError> {
-        let (kind, mut key) = Reader::new(key)?;
+        let (kind, mut key) = Reader::plain(key)?;
         let group = key.string()?.into();
         let change = match kind {
             EPOCH => Change::Epoch(load_value(value, Reader::i32)?),

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::topology::{InternalTopic, Subtopology, Topology};
 use super::{Task, Tasks, by_subtopology};
-use crate::group::consumer::bytes::{BytesError, Reader, Writer};
+use crate::primitives::{RecordError, Reader, Writer};
 
 const EPOCHS: i16 = 17;
 const MEMBER: i16 = 19;
@@ -108,7 +108,7 @@ impl Change {
     }
 }
 
-type Loaded<T> = Result<T, BytesError>;
+type Loaded<T> = Result<T, RecordError>;
 
 fn put_list<T>(out: &mut Writer, all: &[T], put: impl Fn(&T, &mut Writer)) {
     out.count(all.len());
@@ -378,7 +378,7 @@ impl Topology {
 fn store_value<T>(value: Option<&T>, store: fn(&T, &mut Writer)) -> Option<Vec<u8>> {
     let mut out = Writer::flexible(0);
     store(value?, &mut out);
-    Some(out.bytes)
+    Some(out.finish())
 }
 
 fn load_value<T>(
@@ -406,11 +406,11 @@ impl Record {
         };
         let mut key = Writer::plain(kind);
         [&self.group].into_iter().chain(member).for_each(|name| key.string(name));
-        (key.bytes, value)
+        (key.finish(), value)
     }
 
     /// The record with this key, whose type it [knows](Record::knows), and this value.
-    pub fn load(key: &[u8], value: Option<&[u8]>) -> Result<Record, BytesError> {
+    pub fn load(key: &[u8], value: Option<&[u8]>) -> Result<Record, RecordError> {
         let (kind, mut key) = Reader::plain(key)?;
         let group = key.string()?.into();
         let change = match kind {

@@ -110,7 +110,7 @@ fn what_cannot_be_is_refused_and_what_is_newer_is_passed_over() {
     assert_eq!(Record::load(Some(&[0, 9, 1]), None), Ok(Record::Unknown(9)));
     assert_eq!(Record::load(None, None), Err(RecordError::NoKey));
     let load = |value: Vec<u8>| Record::load(Some(&key()), Some(&value)).unwrap_err();
-    assert_eq!(load(bytes![2i16]), RecordError::Bytes(BytesError::Version(2)));
+    assert_eq!(load(bytes![2i16]), RecordError::Bytes(primitives::RecordError::Version(2)));
     let with = |id: i64, epoch: i16, state: i8| {
         load(bytes![1i16, id, epoch, 1i32, state, 0u8, 1i64, -1i64, 0u8])
     };
@@ -120,5 +120,5 @@ fn what_cannot_be_is_refused_and_what_is_newer_is_passed_over() {
     assert_eq!(with(1, 0, -1), RecordError::State(-1));
     // No count is believed.
     let many = load(bytes![1i16, 1i64, 1i16, 1i32, 1i8, 0xffu8, 0xffu8, 0xffu8, 0x7fu8]);
-    assert_eq!(many, RecordError::Bytes(BytesError::Short));
+    assert_eq!(many, RecordError::Bytes(primitives::RecordError::Short));
 }

@@ -22,7 +22,7 @@ fn golden(change: Change, key: &str, value: Option<&str>) {
         }
         let mut newer = value.clone();
         newer[1] = 1;
-        assert_eq!(Record::load(&key, Some(&newer)), Err(BytesError::Version(1)));
+        assert_eq!(Record::load(&key, Some(&newer)), Err(RecordError::Version(1)));
     }
 }
 
@@ -174,8 +174,8 @@ fn patterns_and_the_topics_of_old() {
 fn tagged_fields_of_the_future_are_passed_over() {
     let record = Record::load(&hex("0006000167"), Some(&hex("0000000000090105026161")));
     assert_eq!(record.expect("readable").change, Change::TargetEpoch(Some(9)));
-    assert_eq!(Record::load(&hex("0009000167"), None), Err(BytesError::Version(9)));
+    assert_eq!(Record::load(&hex("0009000167"), None), Err(RecordError::Version(9)));
     // A count that lies costs nothing.
     let huge = Record::load(&hex("000700016700016d"), Some(&hex("0000ffffffff0f")));
-    assert_eq!(huge, Err(BytesError::Short));
+    assert_eq!(huge, Err(RecordError::Short));
 }
