@@ -1,13 +1,10 @@
-//! Our codec against the published `kafka-protocol` crate (generated from Kafka 4.1's schemas).
+//! Our codec against the published `kafka-protocol` crate (generated from Kafka 4.4's schemas).
 //!
 //! For every API and version that the crate knows, frames with random values pass through both
 //! codecs in both directions. A third encoder (`wire/frames.rs`) builds them from the declarations.
 //! The bytes must come out equal, and the fields must have the same names and values in the same
-//! order (fields that the version lacks have their default). Versions that the crate does not know
-//! yet (ListOffsets 11, DescribeLogDirs 5, ApiVersions 5, OffsetCommit 10, OffsetFetch 10,
-//! DeleteGroups 3, WriteTxnMarkers 2, TxnOffsetCommit 6) are compared with frames written by hand
-//! or by Kafka 4.3's own client. ShareFetch 2, ShareAcknowledge 2 and DescribeShareGroupOffsets 1 are
-//! tried with Kafka's schemas in `scripts/clients/share`, and the APIs of streams groups in `scripts/operate/streams_groups.py`.
+//! order (fields that the version lacks have their default). The APIs of streams groups are tried in
+//! `scripts/operate/streams_groups.py`.
 //!
 //! `kafka-protocol` panics on some malformed input; it is only given valid frames.
 
@@ -135,20 +132,15 @@ const RENAMED: &[(&str, &str, &str)] = &[
     ("DescribeClientQuotasRequest", "_match", "name"),
     ("DeleteTopicsResponse", "responses", "topics"),
     ("CreatePartitionsResponse", "results", "topics"),
-    ("TxnOffsetCommitRequest", "generation_id", "generation_id_or_member_epoch"),
 ];
 
-/// Fields of ours that are newer than the other codec, or private (which it passes on unread).
-const NEWER: &[(&str, &str)] = &[
+/// Ringbolt's own tagged fields, which the other codec passes on unread.
+const PRIVATE: &[(&str, &str)] = &[
     ("AddPartitionsToTxnRequest", "coordinator_epoch_min"),
     ("AddPartitionsToTxnRequest", "topic_id"),
-    ("ApiVersionsRequest", "cluster_id"),
-    ("ApiVersionsRequest", "node_id"),
-    ("DeleteGroupsResponse", "error_message"),
     ("DescribeLogDirsResponse", "advice"),
     ("DescribeLogDirsResponse", "client"),
     ("DescribeLogDirsResponse", "count"),
-    ("DescribeLogDirsResponse", "is_cordoned"),
     ("DescribeLogDirsResponse", "limit"),
     ("DescribeLogDirsResponse", "reached_limits"),
     ("FetchRequest", "cleaned"),
@@ -162,15 +154,7 @@ const NEWER: &[(&str, &str)] = &[
     ("DescribeShareGroupOffsetsResponse", "blocking_offset"),
     ("DescribeShareGroupOffsetsResponse", "blocking_state"),
     ("DescribeShareGroupOffsetsResponse", "in_flight"),
-    ("DescribeShareGroupOffsetsResponse", "lag"),
     ("DescribeShareGroupOffsetsResponse", "redelivered"),
-    ("ShareAcknowledgeRequest", "is_renew_ack"),
-    ("ShareAcknowledgeResponse", "acquisition_lock_timeout_ms"),
-    ("ShareFetchRequest", "is_renew_ack"),
-    ("ShareFetchRequest", "share_acquire_mode"),
-    ("TxnOffsetCommitRequest", "topic_id"),
-    ("TxnOffsetCommitResponse", "topic_id"),
-    ("WriteTxnMarkersRequest", "transaction_version"),
 ];
 
 /// Fields that belong to a version that is left out here (InitProducerId 6, ShareFetch 0).
@@ -226,7 +210,7 @@ fn agree(entry: &Entry, version: i16, theirs: Pass, random: &Random) {
     assert_eq!(again, theirs_out, "theirs is read by us: {}", context());
 
     let mut ours_fields = fields(&ours_text);
-    ours_fields.retain(|(name, _)| !NEWER.contains(&(entry.name, name)));
+    ours_fields.retain(|(name, _)| !PRIVATE.contains(&(entry.name, name)));
     let mut theirs_fields = fields(&theirs_text);
     theirs_fields.retain(|(name, _)| !LEFT_OUT.contains(&(entry.name, name)));
     for (name, _) in &mut theirs_fields {
@@ -247,26 +231,16 @@ fn public() -> impl Iterator<Item = (&'static Entry, &'static Entry)> {
 #[test]
 fn both_codecs_agree_on_every_message_in_every_version() {
     let random = &seeded(0x5eed);
-    let (mut requests, mut responses, mut all) = (0, 0, 0);
     for (request, response) in public() {
         let oracle = oracle(request.key);
+        assert!(request.max <= oracle.request_max.min(oracle.response_max), "{}", request.name);
         for version in request.min..=request.max {
             for _ in 0..ROUNDS {
-                if version <= oracle.request_max {
-                    agree(request, version, oracle.request, random);
-                }
-                if version <= oracle.response_max {
-                    agree(response, version, oracle.response, random);
-                }
+                agree(request, version, oracle.request, random);
+                agree(response, version, oracle.response, random);
             }
-            requests += i16::from(version <= oracle.request_max);
-            responses += i16::from(version <= oracle.response_max);
-            all += 1;
         }
     }
-    // Kafka 4.4's ranges, less the versions that are newer than the oracle: of eleven requests and,
-    // since it knows those of OffsetCommit 10 and OffsetFetch 10, of nine responses.
-    assert_eq!((requests, responses), (all - 11, all - 9));
 }
 
 #[test]
