@@ -29,6 +29,7 @@ use engine::ids::{Offset, ProducerId};
 use engine::time::Instant;
 
 use crate::machine::{Machine, Observed, Outcome, Token};
+use crate::primitives::STRING_BYTES_MAX;
 use classic::Live;
 use classic::context::ClassicContext;
 use classic::member::Member;
@@ -37,7 +38,6 @@ use consumer::topics::View;
 use offsets::OffsetTable;
 use offsets::pending::Pending;
 use offsets::sweep::{self, Sweep};
-use crate::primitives::STRING_BYTES_MAX;
 use records::{OffsetKey, OffsetValue, Record};
 use request::{
     ANSWER_BYTES_MAX, Described, FetchOffsets, Fetched, GroupFault, Heartbeat, Join, Joined, Leave,

@@ -7,8 +7,9 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
+use client::admin::Target;
 use config::properties;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use security::{Connector, java_options};
@@ -24,7 +25,7 @@ const STORES: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"];
 static INSTALLED: OnceLock<Installed> = OnceLock::new();
 
 struct Installed {
-    connector: Connector,
+    connector: Arc<Connector>,
     trust_store: Option<String>,
     /// The stores in memory.
     _files: Vec<File>,
@@ -86,7 +87,7 @@ impl Access {
             properties.insert(key.clone(), format!("/proc/self/fd/{}", file.as_raw_fd()));
             files.push(file);
         }
-        let connector = Connector::of_client(&properties).map_err(PerfError::Usage)?;
+        let connector = Connector::of_client(&properties).map_err(PerfError::Usage)?.into();
         let trust_store = properties.remove("ssl.truststore.location");
         INSTALLED.get_or_init(|| Installed { connector, trust_store, _files: files });
         Ok(())
@@ -95,7 +96,7 @@ impl Access {
 
 /// The connector, if this process measures running clusters.
 pub fn connector() -> Option<&'static Connector> {
-    INSTALLED.get().map(|it| &it.connector)
+    INSTALLED.get().map(|it| &*it.connector)
 }
 
 /// The file of the authorities that it trusts, unless they are the system's.
@@ -103,23 +104,14 @@ pub fn trust_store() -> Option<&'static str> {
     INSTALLED.get()?.trust_store.as_deref()
 }
 
-/// The addresses of `HOST:PORT,…`, as the `ringbolt` command reads them. The default port is 9092.
-pub fn addresses(list: &str) -> Vec<String> {
-    let all = list.split(',').filter_map(|it| it.trim().rsplit("://").next());
-    let with_port = |it: &str| match it.contains(':') && !it.ends_with(']') {
-        true => it.to_owned(),
-        false => format!("{it}:9092"),
-    };
-    all.filter(|it| !it.is_empty()).map(with_port).collect()
-}
-
-/// The address of a broker that Metadata lists.
-pub fn address(host: &str, port: i32) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+/// The way to the brokers of `HOST:PORT,…`, with the connector of this process.
+pub fn target(list: &str) -> Target {
+    let connector = INSTALLED.get().map(|it| it.connector.clone()).unwrap_or_default();
+    Target { connector, ..Target::plain(list) }
 }
 
 #[test]
 fn addresses_are_read_as_clients_write_them() {
-    assert_eq!(addresses("a, SSL://b:1,[::1],"), ["a:9092", "b:1", "[::1]:9092"]);
-    assert_eq!([address("::1", 2), address("a", 2)], ["[::1]:2", "a:2"]);
+    assert_eq!(target("a, SSL://b:1,[::1],").bootstrap, ["a:9092", "b:1", "[::1]:9092"]);
+    assert_eq!(["::1", "a"].map(|host| client::admin::address(host, 2)), ["[::1]:2", "a:2"]);
 }

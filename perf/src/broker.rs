@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use client::admin::{Admin, Target};
 use client::{Client, ClientError};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -25,6 +26,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_micros(500);
 /// How long a response may take before the run is given up.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long the admin client repeats a call, and waits for a response.
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(80);
 
 /// Name by which brokers know this client.
 pub const CLIENT_ID: &str = "ringbolt-perf";
@@ -107,11 +111,10 @@ impl DataDir {
     }
 }
 
-/// The directory of this program (for tests, the one above `deps`).
+/// The directory of this program.
 fn beside() -> Result<PathBuf, PerfError> {
     let exe = std::env::current_exe().map_err(system("finding this program"))?;
-    let dir = exe.parent().unwrap_or(Path::new("/"));
-    Ok(if dir.ends_with("deps") { dir.parent().unwrap_or(dir) } else { dir }.to_owned())
+    Ok(exe.parent().unwrap_or(Path::new("/")).to_owned())
 }
 
 /// The broker's binary. Where cargo runs this program, it first builds what is not up to date.
@@ -316,10 +319,19 @@ pub fn connect(address: &str) -> Result<Client, PerfError> {
     client.map_err(|error| PerfError::Broker(format!("{address}: {error}")))
 }
 
+/// An admin client that asks the broker at this address first.
+pub fn admin(address: &str) -> Admin {
+    Admin::new(Target {
+        client_id: CLIENT_ID.into(),
+        timeout: ADMIN_TIMEOUT,
+        ..access::target(address)
+    })
+}
+
 /// The first of the addresses in `list` that serves this client.
 pub fn reach(list: &str) -> Result<String, PerfError> {
     let mut failures = Vec::new();
-    for address in access::addresses(list) {
+    for address in access::target(list).bootstrap {
         let request = MetadataRequest { topics: Some(Vec::new().into()), ..Default::default() };
         match connect(&address).map(|mut client| client.call(&request).map(drop)) {
             Ok(Ok(())) => return Ok(address),

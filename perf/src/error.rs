@@ -20,6 +20,9 @@ pub enum PerfError {
     /// A connection to a broker.
     #[error(transparent)]
     Client(#[from] ClientError),
+    /// A call of the admin client.
+    #[error(transparent)]
+    Admin(#[from] client::admin::Error),
     /// The broker refused a request.
     #[error("{what}: {error}")]
     Refused {

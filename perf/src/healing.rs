@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use wire::health::{DescribeHealthRequest, StartScrubRequest};
+use wire::health::DescribeHealthRequest;
 
 use crate::cluster::nodes::{BROKERS, NodeArgs, Nodes};
 use crate::cluster::view;
@@ -92,8 +92,8 @@ impl Cluster {
     }
 
     fn active_controller(&self) -> Result<i32, PerfError> {
-        let mut client = self.nodes.connect(BROKERS[0])?;
-        view::until("an active controller", || Ok(view::leading_coordinator(&mut client).ok()))
+        let mut admin = self.nodes.admin(BROKERS[0]);
+        view::until("an active controller", || Ok(view::leading_coordinator(&mut admin).ok()))
     }
 
     fn health(&self, id: i32) -> Result<Health, PerfError> {
@@ -109,8 +109,7 @@ impl Cluster {
     }
 
     fn start_scrub(&self, id: i32) -> Result<(), PerfError> {
-        let mut client = self.nodes.connect(id)?;
-        accepted("starting a scrub", client.call_in(&StartScrubRequest::default(), 0)?.error_code)
+        Ok(self.nodes.admin(id).start_scrub(id)?)
     }
 
     /// Waits until all are well and in sync, and each partition of `view::spread` has its preferred leader.
@@ -118,16 +117,17 @@ impl Cluster {
         for id in BROKERS {
             view::until("a healthy disk", || Ok(self.health(id)?.is_well.then_some(())))?;
         }
-        let mut client = self.nodes.connect(BROKERS[0])?;
+        let (mut client, mut admin) =
+            (self.nodes.connect(BROKERS[0])?, self.nodes.admin(BROKERS[0]));
         view::until("the preferred leaders", || {
             let mut is_settled = true;
-            for (index, it) in (0..).zip(view::partitions(&mut client, &topic.name)?) {
+            for (index, it) in (0..).zip(view::partitions(&mut admin, &topic.name)?) {
                 if it.isr.len() < BROKERS.len() {
                     return Ok(None);
-                } else if it.leader != BROKERS[index as usize % BROKERS.len()] {
+                } else if it.leader != Some(BROKERS[index as usize % BROKERS.len()]) {
                     is_settled = false;
                     // The controller may not have heard yet that the disk is well.
-                    _ = view::prefer(&mut client, &topic.name, index);
+                    _ = view::prefer(&mut admin, &topic.name, index..index + 1);
                 }
             }
             if is_settled { topic::find(&mut client, &topic.name) } else { Ok(None) }

@@ -9,8 +9,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use client::Client;
+use client::admin::{Alter, Resource};
 use wire::ErrorCode;
-use wire::describe_configs::RESOURCE_GROUP;
 use wire::find_coordinator::GROUP;
 use wire::produce::{ProduceRequest, ProduceResponse};
 use wire::share_fetch::{
@@ -166,8 +166,9 @@ impl Subject {
         }
         coordinator::find(&mut client, GROUP, "perf-share")?;
         if args.unsynced {
-            let offsets = (wire::describe_configs::RESOURCE_TOPIC, "__consumer_offsets");
-            topic::configure(&mut client, offsets, "flush.messages", &i64::MAX.to_string())?;
+            let (offsets, never) =
+                (Resource::Topic("__consumer_offsets".into()), i64::MAX.to_string());
+            system.admin().alter_configs(&offsets, &[("flush.messages", Alter::Set(&never))])?;
         }
         Ok(Subject {
             system,
@@ -181,12 +182,8 @@ impl Subject {
     /// Lets a new group work through the backlog. Fails if a record is delivered twice or passed over.
     fn turn(&self, args: &Args, members: u16) -> Result<Turn, PerfError> {
         let group = format!("perf-share-{}", self.groups.fetch_add(1, Ordering::Relaxed));
-        topic::configure(
-            &mut self.system.connect()?,
-            (RESOURCE_GROUP, &group),
-            "share.auto.offset.reset",
-            "earliest",
-        )?;
+        let from_start = [("share.auto.offset.reset", Alter::Set("earliest"))];
+        self.system.admin().alter_configs(&Resource::Group(group.clone()), &from_start)?;
         let join = |number| Member::join(self, &group, number);
         let mut members = (0..members).map(join).collect::<Result<Vec<_>, _>>()?;
         let deadline = Instant::now() + START_MAX;

@@ -1,12 +1,14 @@
 //! Creates, finds and deletes topics on the measured broker, and reads their end offsets.
+//!
+//! These steps are often part of a measured time. So they run on the caller's connection, without the pauses and the
+//! further requests of the admin client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use client::{Client, ClientError};
+use client::{Client, ClientError, admin};
 use engine::ids::TopicId;
-use wire::alter_configs::{Change, ChangedEntry, IncrementalAlterConfigsRequest, SET};
 use wire::create_topics::{CreateTopicsRequest, RequestConfig};
 use wire::delete_topics::DeleteTopicsRequest;
 use wire::fetch::FetchRequest;
@@ -151,7 +153,7 @@ pub fn create_with_replicas(
 pub fn brokers(client: &mut Client) -> Result<BTreeMap<i32, String>, PerfError> {
     let request = MetadataRequest { topics: Some(Vec::new().into()), ..Default::default() };
     let all = client.call(&request)?.brokers;
-    Ok(all.iter().map(|it| (it.node_id, access::address(&it.host, it.port))).collect())
+    Ok(all.iter().map(|it| (it.node_id, admin::address(&it.host, it.port))).collect())
 }
 
 /// Waits until each of its `partitions` has a leader that knows it.
@@ -212,7 +214,7 @@ pub fn find(client: &mut Client, name: &str) -> Result<Option<Topic>, PerfError>
     let brokers: BTreeMap<i32, String> = response
         .brokers
         .iter()
-        .map(|broker| (broker.node_id, access::address(&broker.host, broker.port)))
+        .map(|broker| (broker.node_id, admin::address(&broker.host, broker.port)))
         .collect();
     let Some(found) = response.topics.first() else { return Ok(None) };
     match found.error_code {
@@ -230,21 +232,6 @@ pub fn find(client: &mut Client, name: &str) -> Result<Option<Topic>, PerfError>
         .enumerate()
         .map_while(|(i, (partition, leader))| (partition == i as i32).then_some(leader));
     Ok(Some(Topic { name: name.to_owned(), id: found.topic_id, leaders: in_order.collect() }))
-}
-
-/// Changes one setting of a `resource`, which is a type and a name.
-pub fn configure(
-    client: &mut Client,
-    resource: (i8, &str),
-    name: &str,
-    value: &str,
-) -> Result<(), PerfError> {
-    let configs = vec![ChangedEntry { name, config_operation: SET, value: Some(value) }].into();
-    let resources =
-        vec![Change { resource_type: resource.0, resource_name: resource.1, configs }].into();
-    let response =
-        client.call(&IncrementalAlterConfigsRequest { resources, validate_only: false })?;
-    response.responses.iter().try_for_each(|it| accepted(format!("setting {name}"), it.error_code))
 }
 
 /// Removes a topic, where the broker can.

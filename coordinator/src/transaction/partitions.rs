@@ -10,8 +10,8 @@ use engine::mutants::is_active;
 use super::request::{AddPartitions, Fault, Missing, Producer};
 use super::state::{State, Transaction};
 use super::{Mutant, Transactions, Volatile, remember};
-use crate::primitives::STRING_BYTES_MAX;
 use crate::machine::{Observed, Outcome};
+use crate::primitives::STRING_BYTES_MAX;
 
 /// Decides for one transaction after the other.
 pub(super) fn add(

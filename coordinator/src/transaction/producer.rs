@@ -9,8 +9,8 @@ use engine::mutants::is_active;
 use super::request::{Fault, InitProducerId, Producer};
 use super::state::{EPOCH_MAX, State, Transaction};
 use super::{Mutant, Transactions, Volatile, end, remember};
-use crate::primitives::STRING_BYTES_MAX;
 use crate::machine::{Observed, Outcome};
+use crate::primitives::STRING_BYTES_MAX;
 
 /// The producer that the transactional id has from now on.
 pub(super) fn init(

@@ -12,8 +12,8 @@ use engine::time::Timestamp;
 
 use super::request::Producer;
 use super::state::{State, Transaction};
-use crate::primitives::{self, Reader, Writer};
 use crate::machine::Stored;
+use crate::primitives::{self, Reader, Writer};
 
 /// One record.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ pub fn run(bench: &mut Bench, urls: Vec<Vec<String>>) -> Result<(), PerfError> {
     for (system, urls) in bench.systems.iter().zip(urls) {
         let (mut client, topic) = bench.create_topic(system, &DEFAULTS, 1, &[])?;
         // A yardstick may answer little but Produce.
-        let layout = match layout::ask(&mut client, &topic) {
+        let layout = match layout::ask(&mut system.admin(), &topic) {
             Err(error) if system.is_running() => return Err(error),
             layout => layout.ok(),
         };

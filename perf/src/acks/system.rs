@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use client::Client;
+use client::admin::Admin;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use wire::metadata::MetadataRequest;
@@ -281,6 +282,11 @@ impl System {
     /// A new connection to it.
     pub fn connect(&self) -> Result<Client, PerfError> {
         connect(&self.addresses[0])
+    }
+
+    /// An admin client for it.
+    pub fn admin(&self) -> Admin {
+        crate::broker::admin(self.address())
     }
 
     /// Where it listens.

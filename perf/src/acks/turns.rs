@@ -108,7 +108,7 @@ impl Bench {
                 }
                 let turn = run()?.0;
                 let whole = self.recording.systems[plan.system].layout.as_ref();
-                let degraded = whole.map(|it| layout::shortfall(&mut client, &topic, it));
+                let degraded = whole.map(|it| layout::shortfall(&mut system.admin(), &topic, it));
                 Turn { degraded: degraded.transpose()?.flatten(), ..turn }
             }
         };

@@ -57,7 +57,7 @@ pub fn run(args: &Args, nodes: &mut Nodes, report: &Report) -> Result<(), PerfEr
 
 /// Kills the active controller. Returns how long the next change took, and the killed node's id.
 fn replace(nodes: &mut Nodes, round: usize) -> Result<(Duration, i32), PerfError> {
-    let victim = view::leading_coordinator(&mut nodes.connect(BROKERS[0])?)?;
+    let victim = view::leading_coordinator(&mut nodes.admin(BROKERS[0]))?;
     if !COORDINATORS.contains(&victim) {
         return Err(PerfError::Wrong(format!("{victim} is no coordinator")));
     }

@@ -116,11 +116,11 @@ fn led_by_others(nodes: &Nodes, topic: &Topic) -> Result<Topic, PerfError> {
 }
 
 fn wait_in_sync(nodes: &Nodes, topics: &[Topic]) -> Result<(), PerfError> {
-    let mut client = nodes.connect(WITNESS)?;
+    let mut admin = nodes.admin(WITNESS);
     let begun = Instant::now();
     for topic in topics {
         loop {
-            let seen = view::partitions(&mut client, &topic.name)?;
+            let seen = view::partitions(&mut admin, &topic.name)?;
             let behind = seen.iter().filter(|one| one.isr.len() < BROKERS.len()).count();
             if behind == 0 && seen.len() == topic.leaders.len() {
                 break;

@@ -4,6 +4,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use client::admin::Admin;
 use nix::sys::signal::Signal;
 
 use super::nodes::{BROKERS, Nodes};
@@ -83,30 +84,29 @@ fn move_once(
     way: Way,
 ) -> Result<((Instant, Instant), Acked), PerfError> {
     // Requests go to a broker other than the one that shuts down.
-    let mut client = nodes.connect(BROKERS[0])?;
-    let before = leader_of(&mut client, topic)?;
-    let mut client = nodes.connect(other_than(before))?;
-    let keeps = view::partitions(&mut client, &topic.name)?.swap_remove(0).isr;
+    let before = leader_of(&mut nodes.admin(BROKERS[0]), topic)?;
+    let mut admin = nodes.admin(other_than(before));
+    let keeps = view::partitions(&mut admin, &topic.name)?.swap_remove(0).isr;
     let writing = retry::begin(nodes, topic, 0, before);
     thread::sleep(AROUND);
     let mut next: Vec<i32> = keeps.iter().copied().filter(|id| *id != before).collect();
     if way == Way::Election {
         next.push(before);
-        view::reassign(&mut client, &topic.name, 0, &next)?;
+        view::reassign(&mut admin, &topic.name, &[next.clone()])?;
         thread::sleep(AROUND);
     }
     let from = Instant::now();
     match way {
-        Way::Election => view::prefer(&mut client, &topic.name, 0)?,
+        Way::Election => view::prefer(&mut admin, &topic.name, 0..1)?,
         Way::Reassignment => {
             let absent = BROKERS.into_iter().find(|id| !keeps.contains(id));
             next.extend(absent);
-            view::reassign(&mut client, &topic.name, 0, &next)?;
+            view::reassign(&mut admin, &topic.name, &[next.clone()])?;
         }
         Way::Shutdown => nodes.signal(before, Signal::SIGTERM)?,
     }
     view::until("another leader", || {
-        let leader = leader_of(&mut client, topic)?;
+        let leader = leader_of(&mut admin, topic)?;
         Ok((leader >= 0 && leader != before).then_some(()))
     })?;
     if way == Way::Shutdown {
@@ -120,14 +120,14 @@ fn move_once(
         nodes.wait_ready(before)?;
     }
     view::until("all replicas in sync", || {
-        let seen = view::partitions(&mut client, &topic.name)?;
+        let seen = view::partitions(&mut admin, &topic.name)?;
         Ok(seen.iter().all(|one| one.isr.len() == keeps.len()).then_some(()))
     })?;
     Ok(((from, to), acked))
 }
 
-fn leader_of(client: &mut client::Client, topic: &Topic) -> Result<i32, PerfError> {
-    Ok(view::partitions(client, &topic.name)?.first().map_or(-1, |one| one.leader))
+fn leader_of(admin: &mut Admin, topic: &Topic) -> Result<i32, PerfError> {
+    Ok(view::partitions(admin, &topic.name)?.first().and_then(|one| one.leader).unwrap_or(-1))
 }
 
 fn other_than(broker: i32) -> i32 {

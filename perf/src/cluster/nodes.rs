@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use client::Client;
+use client::admin::Admin;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -111,6 +112,11 @@ impl Nodes {
     /// A connection to a broker.
     pub fn connect(&self, id: i32) -> Result<Client, PerfError> {
         broker::connect(&self.address(id))
+    }
+
+    /// An admin client that asks it first.
+    pub fn admin(&self, id: i32) -> Admin {
+        broker::admin(&self.address(id))
     }
 
     /// Its process; `None` if it was stopped.

@@ -5,14 +5,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use client::Client;
-use wire::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
+use client::admin::{Admin, Election, Partition, To, TopicPartition, all, only};
+use wire::ErrorCode;
 use wire::create_topics::{Assignment, CreateTopicsRequest, RequestTopic};
-use wire::describe_quorum::DescribeQuorumRequest;
-use wire::elect_leaders::{ElectLeadersRequest, PREFERRED, TopicPartitions};
-use wire::metadata::MetadataRequest;
-use wire::{ErrorCode, describe_quorum, metadata};
 
 use super::nodes::{BROKERS, Nodes};
 use crate::error::{PerfError, accepted};
@@ -22,15 +17,6 @@ use crate::topic::{self, Topic};
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Milliseconds that a request may wait for the controller.
 const TIMEOUT_MS: i32 = 60_000;
-
-/// One partition as a broker reports it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionView {
-    /// The leader; -1: none.
-    pub leader: i32,
-    /// The replicas in sync.
-    pub isr: Vec<i32>,
-}
 
 /// Which brokers keep each partition of a new topic, the preferred leader first: as many as there
 /// are brokers, led by each in turn.
@@ -100,115 +86,37 @@ pub fn until<T>(
     }
 }
 
-/// The partitions of a topic, by number, as the broker behind `client` knows them.
-pub fn partitions(client: &mut Client, name: &str) -> Result<Vec<PartitionView>, PerfError> {
-    let ask = metadata::RequestTopic { name: Some(name), ..Default::default() };
-    let request = MetadataRequest {
-        topics: Some(vec![ask].into()),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    };
-    let response = client.call(&request)?;
-    let Some(topic) = response.topics.first() else { return Ok(Vec::new()) };
-    accepted(format!("describing {name}"), topic.error_code)?;
-    let mut seen: Vec<(i32, PartitionView)> = topic
-        .partitions
-        .iter()
-        .map(|one| {
-            let seen = PartitionView { leader: one.leader_id, isr: one.isr_nodes.iter().collect() };
-            (one.partition_index, seen)
-        })
-        .collect();
-    seen.sort_by_key(|(index, _)| *index);
-    Ok(seen.into_iter().map(|(_, seen)| seen).collect())
+/// The partitions of a topic, by number, as the first broker of `admin` knows them now.
+pub fn partitions(admin: &mut Admin, name: &str) -> Result<Vec<Partition>, PerfError> {
+    Ok(only(admin.metadata(Some(&[name]))?).map_err(|error| error.of(name))?.partitions)
 }
 
 /// Waits until the broker `ask` has all brokers in sync for each partition of a topic.
 pub fn until_in_sync(nodes: &Nodes, topic: &Topic, ask: i32) -> Result<(), PerfError> {
-    let mut client = nodes.connect(ask)?;
+    let mut admin = nodes.admin(ask);
     until("all replicas in sync", || {
-        let seen = partitions(&mut client, &topic.name)?;
+        let seen = partitions(&mut admin, &topic.name)?;
         Ok(seen.iter().all(|one| one.isr.len() == BROKERS.len()).then_some(()))
     })
 }
 
-/// Puts the replicas of a partition in another order, or on other brokers.
-pub fn reassign(
-    client: &mut Client,
-    name: &str,
-    partition: i32,
-    replicas: &[i32],
-) -> Result<(), PerfError> {
-    reassign_all(client, name, [(partition, replicas.to_vec())].into_iter())
-}
-
-/// The same for many partitions, each with its replicas.
-pub fn reassign_all(
-    client: &mut Client,
-    name: &str,
-    placed: impl Iterator<Item = (i32, Vec<i32>)>,
-) -> Result<(), PerfError> {
-    let partitions = placed.map(|(partition_index, replicas)| ReassignablePartition {
-        partition_index,
-        replicas: Some(replicas.into()),
-    });
-    let topics = vec![ReassignableTopic { name, partitions: partitions.collect() }];
-    let request = AlterPartitionReassignmentsRequest {
-        topics: topics.into(),
-        timeout_ms: TIMEOUT_MS,
-        ..Default::default()
-    };
-    let response = client.call(&request)?;
-    accepted(format!("moving {name}"), response.error_code)?;
-    for topic in &response.responses {
-        for one in &topic.partitions {
-            accepted(format!("moving {name}-{}", one.partition_index), one.error_code)?;
-        }
-    }
+/// Puts the replicas of partitions in another order, or on other brokers. `placed` begins with partition 0.
+pub fn reassign(admin: &mut Admin, name: &str, placed: &[Vec<i32>]) -> Result<(), PerfError> {
+    let moves = (0..).zip(placed).map(|(at, to)| (TopicPartition::new(name, at), Some(to.clone())));
+    all(admin.reassign(&Vec::from_iter(moves))?)?;
     Ok(())
 }
 
-/// Has the first replica of a partition lead it.
-pub fn prefer(client: &mut Client, name: &str, partition: i32) -> Result<(), PerfError> {
-    prefer_all(client, name, partition..partition + 1)
-}
-
-/// The same for many partitions.
-pub fn prefer_all(
-    client: &mut Client,
-    name: &str,
-    partitions: Range<i32>,
-) -> Result<(), PerfError> {
-    let named = TopicPartitions { topic: name, partitions: partitions.collect() };
-    let request = ElectLeadersRequest {
-        election_type: PREFERRED,
-        topic_partitions: Some(vec![named].into()),
-        timeout_ms: TIMEOUT_MS,
-    };
-    let response = client.call(&request)?;
-    accepted(format!("electing a leader of {name}"), response.error_code)?;
-    for topic in &response.replica_election_results {
-        for one in &topic.partition_result {
-            match one.error_code {
-                ErrorCode::ElectionNotNeeded => {}
-                error => accepted(format!("electing a leader of {name}"), error)?,
-            }
-        }
-    }
+/// Has the first replica of each of these partitions lead it.
+pub fn prefer(admin: &mut Admin, name: &str, partitions: Range<i32>) -> Result<(), PerfError> {
+    let ids = Vec::from_iter(partitions.map(|at| TopicPartition::new(name, at)));
+    all(admin.elect(Election::Preferred, &ids)?)?;
     Ok(())
 }
 
 /// The active controller.
-pub fn leading_coordinator(client: &mut Client) -> Result<i32, PerfError> {
-    let partitions = vec![describe_quorum::RequestPartition { partition_index: 0 }].into();
-    let topic = describe_quorum::RequestTopic { topic_name: "__cluster_metadata", partitions };
-    let response = client.call(&DescribeQuorumRequest { topics: vec![topic].into() })?;
-    accepted("describing the quorum", response.error_code)?;
-    let partition = response.topics.first().and_then(|topic| topic.partitions.first());
-    match partition {
-        Some(partition) if partition.leader_id >= 0 => Ok(partition.leader_id),
-        _ => Err(PerfError::Broker("no coordinator leads".into())),
-    }
+pub fn leading_coordinator(admin: &mut Admin) -> Result<i32, PerfError> {
+    admin.quorum_at(To::Any)?.leader.ok_or_else(|| PerfError::Broker("no coordinator leads".into()))
 }
 
 #[cfg(test)]

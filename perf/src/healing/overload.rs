@@ -4,15 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wire::create_topics::{CreateTopicsRequest, RequestConfig, RequestTopic};
-use wire::describe_quorum;
-use wire::describe_quorum::DescribeQuorumRequest;
+use client::admin::{NewTopic, To};
 use wire::metadata::MetadataRequest;
 
 use super::{Args, Cluster, load};
 use crate::cluster::nodes::{BROKERS, Nodes};
 use crate::cluster::view;
-use crate::error::{PerfError, accepted};
+use crate::error::PerfError;
 use crate::produce::{Acks, measure};
 use crate::report::{Report, verdict};
 use crate::row;
@@ -57,21 +55,14 @@ pub fn run(args: &Args, cluster: &mut Cluster, report: &Report) -> Result<(), Pe
 /// A topic whose retention keeps the disks from filling.
 fn create(nodes: &Nodes) -> Result<Topic, PerfError> {
     let configs = [("retention.bytes", "33554432"), ("segment.bytes", "33554432")];
-    let wanted = RequestTopic {
+    let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let wanted = NewTopic {
         name: NAME,
-        num_partitions: PARTITIONS,
-        replication_factor: 3,
-        configs: configs
-            .map(|(name, value)| RequestConfig { name, value: Some(value) })
-            .to_vec()
-            .into(),
-        ..Default::default()
+        partitions: Some(PARTITIONS),
+        replication_factor: Some(3),
+        configs: &configs,
     };
-    let request = CreateTopicsRequest { topics: vec![wanted].into(), ..Default::default() };
-    let mut client = nodes.connect(BROKERS[0])?;
-    for told in &client.call(&request)?.topics {
-        accepted(format!("creating topic {NAME}"), told.error_code)?;
-    }
+    nodes.admin(BROKERS[0]).create_topic(&wanted)?;
     let mut found = None;
     for broker in BROKERS {
         let mut client = nodes.connect(broker)?;
@@ -108,12 +99,7 @@ fn stall(disks: &mut [LoopDisk], is_over: &AtomicBool) -> Result<usize, PerfErro
 /// The epoch of the quorum, and the sum of the topic's leader epochs.
 fn epochs(nodes: &Nodes) -> Result<[i64; 2], PerfError> {
     let mut client = nodes.connect(BROKERS[0])?;
-    let partitions = vec![describe_quorum::RequestPartition { partition_index: 0 }].into();
-    let log = describe_quorum::RequestTopic { topic_name: "__cluster_metadata", partitions };
-    let told = client.call(&DescribeQuorumRequest { topics: vec![log].into() })?;
-    let log = told.topics.first().and_then(|topic| topic.partitions.first());
-    let quorum =
-        log.ok_or_else(|| PerfError::Wrong("an answer without the quorum".into()))?.leader_epoch;
+    let quorum = nodes.admin(BROKERS[0]).quorum_at(To::Any)?.epoch;
     let told = client.call(&MetadataRequest { topics: None, ..Default::default() })?;
     let mut leaders = 0;
     for topic in told.topics.iter().filter(|it| it.name.as_deref() == Some(NAME)) {

@@ -3,9 +3,11 @@
 use std::thread;
 use std::time::Duration;
 
+use client::admin::Partition;
+
 use super::{Group, Round, Stopwatch};
 use crate::acks::system::System;
-use crate::cluster::view::{self, PartitionView, spread};
+use crate::cluster::view::{self, spread};
 use crate::error::{PerfError, accepted};
 use crate::fetch::fill;
 use crate::produce::Acks;
@@ -31,11 +33,11 @@ fn create(system: &System, name: &str, placed: &[Vec<i32>]) -> Result<Topic, Per
 fn await_all(
     system: &System,
     topic: &Topic,
-    is_wanted: impl Fn(usize, &PartitionView) -> bool,
+    is_wanted: impl Fn(usize, &Partition) -> bool,
 ) -> Result<(), PerfError> {
-    let (mut client, count) = (system.connect()?, topic.leaders.len());
+    let (mut admin, count) = (system.admin(), topic.leaders.len());
     view::until(&format!("the partitions of {}", topic.name), || {
-        let seen = view::partitions(&mut client, &topic.name)?;
+        let seen = view::partitions(&mut admin, &topic.name)?;
         let is_done = seen.len() == count && (0..).zip(&seen).all(|(at, one)| is_wanted(at, one));
         if !is_done {
             thread::sleep(LOOK_MIN.max(LOOK_EACH * count as u32));
@@ -68,8 +70,7 @@ fn copies(watch: &mut Stopwatch, round: Round) -> Result<(), PerfError> {
     let moved = create(&watch.system, &name("moved"), &vec![vec![1, 2]; COPIED_PARTITIONS])?;
     fill(&moved, round.bytes)?;
     watch.time_beside(&witness, format!("replicas of {size} are reassigned"), |system| {
-        let placed = (0..COPIED_PARTITIONS as i32).map(|partition| (partition, vec![1, 3]));
-        view::reassign_all(&mut client, &moved.name, placed)?;
+        view::reassign(&mut system.admin(), &moved.name, &vec![vec![1, 3]; COPIED_PARTITIONS])?;
         await_all(system, &moved, |_, one| one.isr.len() == 2 && one.isr.contains(&3))
     })?;
     topic::delete(&mut client, &witness)?;
@@ -85,9 +86,10 @@ fn partitions(watch: &mut Stopwatch, round: Round) -> Result<(), PerfError> {
     await_in_sync(&watch.system, [&wide, &witness])?;
     let (mut client, placed) = (watch.system.connect()?, spread(round.count + 1).split_off(1));
     watch.time_beside(&witness, format!("{count} partitions get other leaders"), |system| {
-        view::reassign_all(&mut client, &wide.name, (0..).zip(placed.iter().cloned()))?;
-        view::prefer_all(&mut client, &wide.name, 0..round.count as i32)?;
-        await_all(system, &wide, |at, one| one.leader == placed[at][0])?;
+        let mut admin = system.admin();
+        view::reassign(&mut admin, &wide.name, &placed)?;
+        view::prefer(&mut admin, &wide.name, 0..round.count as i32)?;
+        await_all(system, &wide, |at, one| one.leader == Some(placed[at][0]))?;
         topic::wait(&mut client, &wide.name, round.count).map(drop)
     })?;
     watch.time_beside(&witness, "a rolling restart with those".into(), |system| {

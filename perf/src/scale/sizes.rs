@@ -8,11 +8,12 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use client::admin::Partition;
 use nix::sys::signal::Signal;
 
 use super::{Args, What};
 use crate::cluster::nodes::{COORDINATORS, NodeArgs, Nodes};
-use crate::cluster::view::{self, PartitionView};
+use crate::cluster::view;
 use crate::error::PerfError;
 use crate::produce::Acks;
 use crate::report::{Report, verdict};
@@ -114,11 +115,12 @@ fn measure(args: &Args, size: Size) -> Result<[f64; FIGURES.len()], PerfError> {
     let (broker, data) = (args.broker.broker.clone(), args.broker.data.clone());
     let nodes = &mut Nodes::start(&NodeArgs { broker, data, keep: false, settings })?;
     let topics = fill(nodes, size)?;
-    let is_whole = |at: usize, it: &PartitionView| it.isr.len() == 2 && it.leader == placed(at)[0];
+    let is_whole =
+        |at: usize, it: &Partition| it.isr.len() == 2 && it.leader == Some(placed(at)[0]);
     settle(nodes, &topics, is_whole)?;
 
     nodes.kill(SUBJECT)?;
-    let is_alone = |_, it: &PartitionView| it.leader == PEER && it.isr == [PEER];
+    let is_alone = |_, it: &Partition| it.leader == Some(PEER) && it.isr == [PEER];
     settle(nodes, &topics, is_alone)?;
 
     let start = |nodes: &mut Nodes| {
@@ -192,9 +194,9 @@ fn cpu(nodes: &Nodes, ids: &[i32]) -> f64 {
 fn settle(
     nodes: &Nodes,
     topics: &[Topic],
-    is_done: impl Fn(usize, &PartitionView) -> bool,
+    is_done: impl Fn(usize, &Partition) -> bool,
 ) -> Result<(), PerfError> {
-    let (begun, mut client) = (Instant::now(), nodes.connect(WITNESS)?);
+    let (begun, mut admin) = (Instant::now(), nodes.admin(WITNESS));
     let pause = || {
         thread::sleep(QUIET_FOR);
         let is_late = begun.elapsed() > PATIENCE;
@@ -205,7 +207,7 @@ fn settle(
         }
     };
     for topic in topics {
-        while !view::partitions(&mut client, &topic.name)?
+        while !view::partitions(&mut admin, &topic.name)?
             .iter()
             .enumerate()
             .all(|(at, it)| is_done(at, it))

@@ -3,10 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use client::admin::{Alter, Resource, all};
 use engine::batch::{BatchBuilder, NewRecord};
 use nix::sys::signal::Signal;
-use wire::describe_configs::RESOURCE_TOPIC;
-use wire::describe_log_dirs::DescribeLogDirsRequest;
 use wire::list_offsets::LATEST_TIERED;
 
 use super::Name;
@@ -54,7 +53,8 @@ pub fn prepare(nodes: &Nodes) -> Result<Topic, PerfError> {
 }
 
 fn set(nodes: &Nodes, name: &str, value: &str) -> Result<(), PerfError> {
-    topic::configure(&mut nodes.connect(BROKERS[0])?, (RESOURCE_TOPIC, TOPIC), name, value)
+    let topic = Resource::Topic(TOPIC.into());
+    Ok(nodes.admin(BROKERS[0]).alter_configs(&topic, &[(name, Alter::Set(value))])?)
 }
 
 /// The last broker loses the topic's files, and copies them again.
@@ -71,16 +71,12 @@ pub fn rebuild(nodes: &mut Nodes, topic: &Topic) -> Result<(), PerfError> {
 /// All brokers compact the topic.
 pub fn compact(nodes: &Nodes) -> Result<(), PerfError> {
     set(nodes, "cleanup.policy", "compact")?;
-    BROKERS.into_iter().try_for_each(|broker| {
-        let mut client = nodes.connect(broker)?;
-        view::until("the compaction", || {
-            let dirs = client.call(&DescribeLogDirsRequest { topics: None })?.results;
-            let topics =
-                Vec::from_iter(dirs.iter().flat_map(|dir| Vec::from_iter(dir.topics.iter())));
-            let size =
-                topics.iter().find(|it| it.name == TOPIC).and_then(|it| it.partitions.first());
-            Ok(size.filter(|it| it.partition_size < (BYTES / 8) as i64).map(drop))
-        })
+    let mut admin = nodes.admin(BROKERS[0]);
+    view::until("the compaction", || {
+        let dirs = all(admin.log_dirs(None)?)?.into_values().flatten();
+        let replicas = dirs.flat_map(|dir| dir.replicas).filter(|it| it.id.topic == TOPIC);
+        let compacted = replicas.filter(|it| it.bytes < (BYTES / 8) as u64).count();
+        Ok((compacted == BROKERS.len()).then_some(()))
     })
 }
 

@@ -110,10 +110,10 @@ pub fn replace(args: &Args, minio: &Minio, report: &Report) -> Result<(), PerfEr
     await_upload(topic)?;
     set(nodes, topic, &[(HELD, "true")])?;
     fetch::fill(topic, args.bytes / 20)?;
-    let mut client = nodes.connect(SUBJECT)?;
+    let mut admin = nodes.admin(SUBJECT);
     let mut await_in_sync = |count: usize| {
         view::until("the replicas", || {
-            Ok(view::partitions(&mut client, &topic.name)?
+            Ok(view::partitions(&mut admin, &topic.name)?
                 .iter()
                 .all(|it| it.isr.len() == count)
                 .then_some(()))

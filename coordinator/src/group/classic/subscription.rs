@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 
 use super::{CONSUMER, Live};
-use crate::primitives::RecordError;
 use crate::primitives::Reader;
+use crate::primitives::RecordError;
 
 /// Most topics that are looked at when a generation begins, in all subscriptions that differ: some
 /// milliseconds.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use engine::ids::PartitionIndex;
 
-use crate::primitives::{RecordError, Reader, Writer};
+use crate::primitives::{Reader, RecordError, Writer};
 
 /// The protocol type of consumers.
 pub const CONSUMER: &str = "consumer";

@@ -7,7 +7,6 @@ use std::time::Duration;
 use engine::ids::TopicId;
 use engine::mutants::is_active;
 
-use crate::primitives::STRING_BYTES_MAX;
 use super::pending::PendingGroup;
 use super::records::{Change, Current, MemberState, MemberValue};
 use super::topics::Postponed;
@@ -16,6 +15,7 @@ use super::{
     Volatile,
 };
 use crate::group::assignor::{Assignor, Partitions};
+use crate::primitives::STRING_BYTES_MAX;
 
 /// A member's request. A field is `None` if it is unchanged since the last heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use engine::ids::{PartitionIndex, TopicId};
 use engine::time::Timestamp;
 
-use crate::primitives::{RecordError, Reader, Writer};
 use super::names::Names;
 use crate::group::assignor::Partitions;
+use crate::primitives::{Reader, RecordError, Writer};
 
 /// Upper bound of a record's size in a batch beyond its key and value, in bytes.
 pub(super) const RECORD_OVERHEAD: usize = 64;

@@ -8,13 +8,13 @@ use crate::group::classic::context::ClassicContext;
 use crate::group::consumer::topics::{Topics, View};
 use crate::group::mutant::Mutant;
 use crate::group::offsets::sweep::TOMBSTONE_BYTES;
-use crate::primitives::STRING_BYTES_MAX;
 use crate::group::records::{OffsetKey, OffsetValue, Record};
 use crate::group::request::{CommitOffsets, DeleteOffsets, GroupFault, Outcomes, Reply, expiry};
 use crate::group::{Group, Replicated, streams};
 use crate::link::groups::REWIND;
 use crate::link::{COPIER, GroupMutant};
 use crate::machine::Token;
+use crate::primitives::STRING_BYTES_MAX;
 
 /// About a record's size beyond its names and metadata, in bytes.
 const RECORD_OVERHEAD: usize = 64;

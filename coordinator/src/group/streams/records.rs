@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::topology::{InternalTopic, Subtopology, Topology};
 use super::{Task, Tasks, by_subtopology};
-use crate::primitives::{RecordError, Reader, Writer};
+use crate::primitives::{Reader, RecordError, Writer};
 
 const EPOCHS: i16 = 17;
 const MEMBER: i16 = 19;
