@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use config::settings::{SETTINGS, Setting};
-use config::{dynamic, names, trust};
+use config::{dynamic, names, security_settings};
 use net::limits::table::LIMITS;
 use operate::markdown::{code, code_list, table};
 use wire::apis::APIS;
@@ -84,7 +84,7 @@ fn apis() -> String {
 
 fn settings() -> String {
     let (of_listener, of_node): (Vec<_>, Vec<_>) =
-        trust::rows().partition(|row| trust::is_per_listener(row.name));
+        security_settings::rows().partition(|row| security_settings::is_per_listener(row.name));
     [
         node_settings("Broker and controller", SETTINGS),
         topic_settings(),

@@ -209,7 +209,7 @@ fn a_line_without_its_equals_sign_is_not_quoted() {
         let said = shown(line.into());
         assert!(!said.contains("hunt") && said.contains("NAME=VALUE"), "{line}: {said}");
     }
-    let known = settings::SETTINGS.iter().chain(trust::rows()).map(|row| row.name);
+    let known = settings::SETTINGS.iter().chain(security_settings::rows()).map(|row| row.name);
     for name in known.chain(names::all_ignored()).chain(["listener.name.keycloak.ssl.key.password"])
     {
         assert_eq!(typos::before_secret(name), None, "{name} is shown whole");

@@ -42,6 +42,7 @@ pub mod names;
 pub mod placement;
 pub mod properties;
 mod providers;
+pub mod security_settings;
 pub mod settings;
 mod shards;
 mod share;
@@ -49,7 +50,6 @@ mod store;
 mod streams;
 pub mod tiering;
 pub mod topic;
-pub mod trust;
 pub mod typos;
 pub mod units;
 mod unused;
@@ -333,7 +333,7 @@ pub struct Resolved {
     /// The given values, by name.
     given: BTreeMap<&'static str, Given>,
     /// The security settings, without their secrets.
-    trust: Vec<ConfigEntry>,
+    security: Vec<ConfigEntry>,
     bucket: Option<self::tiering::BucketConfig>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
@@ -376,7 +376,7 @@ struct Layers {
     /// The settings that the current layer gives: each one's first name, and the name used.
     layer: BTreeMap<&'static str, String>,
     /// The security settings of all layers, in their order.
-    trust: Vec<trust::Pending>,
+    security: Vec<security_settings::Pending>,
     /// The settings `config.providers.*`.
     providers: BTreeMap<String, Given>,
     supplied: Vec<providers::Supplied>,
@@ -433,8 +433,8 @@ impl Layers {
                 self.mistyped.push(key.clone());
             }
             let has_row = settings::find(&key).is_some() || log::find(&key).is_some();
-            if has_row || trust::owns(&key) || providers::owns(&key) {
-                follows_secret = trust::is_secret(&key);
+            if has_row || security_settings::owns(&key) || providers::owns(&key) {
+                follows_secret = security_settings::is_secret(&key);
                 self.give(&key, value, source.clone());
             } else if !self.ignore(&key, &value, &source) {
                 let message = match did_you_mean(&key) {
@@ -513,7 +513,7 @@ impl Layers {
         } else if providers::owns(name) {
             self.providers.insert(name.to_owned(), Given { text, source });
         } else {
-            self.trust.push((name.into(), text.into(), source));
+            self.security.push((name.into(), text.into(), source));
         }
     }
 
@@ -531,7 +531,7 @@ impl Layers {
             self.warnings.extend(unknown_hosts.into_iter().map(left_out));
             if let Err(reason) = row.apply(&mut config, &text) {
                 let message = format!("{} cannot be `{}`: {reason}", row.name, given.text);
-                self.problem(given.source.clone(), trust::hide_logins(&message));
+                self.problem(given.source.clone(), security_settings::hide_logins(&message));
             }
         }
         if let Err(reason) = config.connections.check() {
@@ -540,18 +540,18 @@ impl Layers {
         self.finish_groups(&mut config);
         self.finish_listeners(&mut config, hostname);
         self.finish_heartbeat(&mut config);
-        let trust = self.finish_trust(&mut config);
+        let security = self.finish_security(&mut config);
         config.log = log::resolve(&self.given, &mut self.problems);
         self.finish_dirs(&mut config);
         let bucket = self.finish_bucket(&config.tiering);
         config.has_bucket = bucket.is_some();
         self.warn_of_unmet();
-        let mut review = self.review(&trust);
+        let mut review = self.review(&security);
         self.finish_warnings();
         self.hide_mistyped(&mut review);
         let Layers { given, supplied, warnings, mut problems, .. } = self;
         if problems.is_empty() {
-            return Ok(Resolved { config, given, trust, bucket, warnings, review });
+            return Ok(Resolved { config, given, security, bucket, warnings, review });
         }
         for problem in &mut problems {
             supplied.iter().for_each(|value| value.hide_in(problem));
@@ -708,13 +708,13 @@ impl Layers {
         self.problem(source, format!("{setting}: {why}"));
     }
 
-    /// Sorts the given settings by their effect. `trust` has those of security.
-    fn review(&self, trust: &[ConfigEntry]) -> Review {
+    /// Sorts the given settings by their effect. `security` has those of security.
+    fn review(&self, security: &[ConfigEntry]) -> Review {
         let ignored = self.ignored.iter().chain(&self.removed).chain(&self.of_vendors);
         let ignored: BTreeSet<String> = ignored.cloned().collect();
         let given = self.given.iter().map(|(name, given)| (*name, &given.source));
         let of_providers = self.providers.iter().map(|(name, given)| (&**name, &given.source));
-        let of_security = trust.iter().map(|shown| (shown.name, &shown.source));
+        let of_security = security.iter().map(|shown| (shown.name, &shown.source));
         let applied = given.chain(of_providers).chain(of_security).filter(|(name, source)| {
             **source != Source::Default
                 && !ignored.contains(*name)
@@ -748,7 +748,7 @@ fn did_you_mean(name: &str) -> String {
     let known = settings::SETTINGS.iter().map(|row| row.name);
     let known = known
         .chain(log::properties().map(|property| property.synonym.name))
-        .chain(trust::rows().map(|row| row.name))
+        .chain(security_settings::rows().map(|row| row.name))
         .chain(names::all_ignored());
     nearest(name, known)
 }
@@ -766,7 +766,7 @@ fn nearest<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> String {
 pub struct ConfigEntry {
     /// Its name.
     pub name: &'static str,
-    /// Its value; `None`: unset, or secret ([`trust::is_secret`]).
+    /// Its value; `None`: unset, or secret ([`security_settings::is_secret`]).
     pub value: Option<String>,
     /// Where the value came from.
     pub source: Source,
@@ -785,7 +785,7 @@ impl Resolved {
     /// Every setting with its value, in the order of the tables.
     pub fn shown(&self) -> impl Iterator<Item = ConfigEntry> {
         let rows = settings::SETTINGS.iter().map(|row| self.shown_row(row));
-        rows.chain(self.trust.iter().cloned()).chain(self.shown_log())
+        rows.chain(self.security.iter().cloned()).chain(self.shown_log())
     }
 
     fn shown_row(&self, row: &settings::Setting) -> ConfigEntry {

@@ -2,7 +2,7 @@
 //! and one warning lists them, so that a Kafka broker's file can be brought along as it is.
 //!
 //! The names are those of Kafka 4.4's `ConfigDef`s, without the ones that have a row in [`super::settings`], in
-//! [`super::trust`] or in `engine::config`. `scripts/operate/kafka_setups` compares them with the pinned jars.
+//! [`super::security_settings`] or in `engine::config`. `scripts/operate/kafka_setups` compares them with the pinned jars.
 
 /// Why a Kafka setting is ignored here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use security::Secret;
 use security::zeroize::Zeroizing;
 
 use super::behaviour::PROVIDERS;
-use super::{Given, Layers, Problem, Source, properties, trust};
+use super::{Given, Layers, Problem, Source, properties, security_settings};
 
 const PREFIX: &str = "config.providers.";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
@@ -79,7 +79,7 @@ impl Layers {
             let resolved = providers.resolve(name, &given.text, &given.source);
             resolved.map(|text| given.text = text.expose_text().to_owned()).is_some()
         });
-        self.trust.retain_mut(|(name, text, source)| {
+        self.security.retain_mut(|(name, text, source)| {
             let resolved = providers.resolve(name, text.expose_text(), source);
             resolved.map(|resolved| *text = resolved).is_some()
         });
@@ -108,7 +108,9 @@ impl Providers<'_> {
                 }
                 Err(why) => {
                     // In a secret, the text may only look like a placeholder.
-                    let message = match trust::is_secret(&name.to_lowercase().replace('_', ".")) {
+                    let message = match security_settings::is_secret(
+                        &name.to_lowercase().replace('_', "."),
+                    ) {
                         true => format!("a placeholder in this secret is not resolved: {why}"),
                         false => format!("{name}: {placeholder} is not resolved: {why}"),
                     };

@@ -773,14 +773,14 @@ fn migration(config: &mut BrokerConfig, text: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{names, trust};
+    use crate::{names, security_settings};
     use std::collections::BTreeSet;
 
     #[test]
     fn every_row_is_whole_and_its_default_is_allowed() {
         let mut names = BTreeSet::new();
         let mut config = BrokerConfig::default();
-        for row in SETTINGS.iter().chain(trust::rows()) {
+        for row in SETTINGS.iter().chain(security_settings::rows()) {
             assert!(names.insert(row.name), "{} twice", row.name);
             assert!(row.alias.is_none_or(|alias| names.insert(alias)), "{} twice", row.name);
             assert!(row.sentence.ends_with('.'), "{}: a sentence", row.name);
@@ -804,7 +804,7 @@ mod tests {
     #[test]
     fn the_defaults_of_the_rows_are_the_defaults_of_the_tree() {
         let mut config = BrokerConfig::default();
-        for row in SETTINGS.iter().chain(trust::rows()) {
+        for row in SETTINGS.iter().chain(security_settings::rows()) {
             row.apply(&mut config, row.default).unwrap();
         }
         assert_eq!(config, BrokerConfig::default());

@@ -189,7 +189,7 @@ fn every_name_has_a_variable_of_its_own_and_one_meaning() {
     let ours = settings::SETTINGS.iter().flat_map(|row| [Some(row.name), row.alias]).flatten();
     let all = ours
         .chain(log::properties().map(|property| property.synonym.name))
-        .chain(trust::rows().map(|row| row.name))
+        .chain(security_settings::rows().map(|row| row.name))
         .chain(names::all_ignored());
     for name in all {
         let earlier = variables.insert(variable_name(name), name);

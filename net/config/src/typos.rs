@@ -2,7 +2,7 @@
 //! ends with the value or with a part of it.
 
 use super::properties::Entry;
-use super::{log, names, settings, trust};
+use super::{log, names, security_settings, settings};
 
 /// The words with which the names of secrets end, also those of vendors and plug-ins.
 const SECRET_ENDS: [&str; 11] = [
@@ -55,5 +55,5 @@ pub fn is_bare_word(entry: &Entry) -> bool {
         && entry.value.is_empty()
         && settings::find(key).is_none()
         && log::find(key).is_none()
-        && !trust::rows().map(|row| row.name).chain(names::all_ignored()).any(is_name)
+        && !security_settings::rows().map(|row| row.name).chain(names::all_ignored()).any(is_name)
 }

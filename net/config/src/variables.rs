@@ -1,7 +1,7 @@
 //! Settings from environment variables: `RINGBOLT_*` always, and with `kafka.variables` also those of
 //! Kafka's container images ([`super::images`]).
 
-use super::{Layers, Source, behaviour, log, names, providers, settings, trust};
+use super::{Layers, Source, behaviour, log, names, providers, security_settings, settings};
 
 /// Prefix of the variables that may be settings.
 const PREFIX: &str = "RINGBOLT_";
@@ -58,7 +58,7 @@ impl Meaning {
             Meaning::Setting(key)
         } else if names::ignored(&key).is_some() {
             Meaning::Ignored(key)
-        } else if trust::owns_variable(&variable) {
+        } else if security_settings::owns_variable(&variable) {
             Meaning::Setting(variable)
         } else {
             Meaning::Unknown

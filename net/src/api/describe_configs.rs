@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use config::dynamic::Dynamic;
-use config::{ConfigEntry, Source, copies, dynamic, log, settings, topic as topic_config, trust};
+use config::{
+    ConfigEntry, Source, copies, dynamic, log, security_settings, settings, topic as topic_config,
+};
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::cluster::names::check_topic_name;
 use coordinator::cluster::{Overrides, Topic};
@@ -167,7 +169,11 @@ fn given(dynamic: &Dynamic, name: &'static str) -> impl Iterator<Item = Origin> 
         (dynamic.all.get(name), SOURCE_DYNAMIC_DEFAULT_BROKER),
     ];
     let origin = |(value, source): (Option<&String>, i8)| {
-        Some(Origin { name, value: (!trust::is_secret(name)).then_some(value?.clone()), source })
+        Some(Origin {
+            name,
+            value: (!security_settings::is_secret(name)).then_some(value?.clone()),
+            source,
+        })
     };
     places.map(origin).into_iter().flatten()
 }
@@ -304,7 +310,9 @@ fn intern(name: &str) -> &'static str {
 /// A setting that can only be set dynamically.
 fn only_dynamic(dynamic: &Dynamic, name: &str) -> Option<QueryResult> {
     let (name, row) = match security::stores::split(name) {
-        Some((_, general)) => (intern(name), trust::rows().find(|row| row.name == general)?),
+        Some((_, general)) => {
+            (intern(name), security_settings::rows().find(|row| row.name == general)?)
+        }
         None => dynamic::row(name).map(|row| (row.name, row))?,
     };
     let origins: Vec<Origin> = given(dynamic, name).collect();
@@ -349,8 +357,8 @@ fn of_broker(shown: &ConfigEntry, dynamic: &Dynamic) -> QueryResult {
         let first = property.setting.synonyms[0].name == shown.name;
         first.then_some(property.setting.default)
     };
-    let row =
-        settings::find(shown.name).or_else(|| trust::rows().find(|row| row.name == shown.name));
+    let row = settings::find(shown.name)
+        .or_else(|| security_settings::rows().find(|row| row.name == shown.name));
     let default = row.map(|row| row.default).or_else(of_topics);
     origins.extend(default.filter(|text| !text.is_empty()).map(|text| Origin {
         name: shown.name,
@@ -507,7 +515,7 @@ fn wanted<'a>(resource: &RequestResource<'a>) -> Option<BTreeSet<&'a str>> {
 fn entry(told: QueryResult, request: &DescribeConfigsRequest<'_>) -> Entry<'static> {
     /// Kafka's `ConfigType.PASSWORD`.
     const PASSWORD: i8 = 9;
-    let (config_source, is_sensitive) = (told.source(), trust::is_secret(told.name));
+    let (config_source, is_sensitive) = (told.source(), security_settings::is_secret(told.name));
     let origins = if request.include_synonyms { told.origins } else { Vec::new() };
     let synonyms = origins.into_iter().map(|origin| Synonym {
         name: Cow::Borrowed(origin.name),

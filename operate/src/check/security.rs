@@ -13,7 +13,7 @@ use security::tls::{ClientAuth, TlsSettings};
 use security::{Principal, Security, Settings};
 
 use config::admin::{Console, HTTPS_LISTENER};
-use config::{BrokerConfig, Resolved, Source, trust};
+use config::{BrokerConfig, Resolved, Source, security_settings};
 
 use crate::console::access::{self, Identity};
 
@@ -314,7 +314,7 @@ impl Report {
             settings.listeners.values().map(|it| &it.tls).chain([&settings.to_controllers.tls]);
         let keys = tls.flatten().filter_map(TlsSettings::key_file);
         let mut files: BTreeSet<_> = keys.map(|path| (path.to_owned(), "a private key")).collect();
-        for shown in resolved.shown().filter(|shown| trust::is_secret(shown.name)) {
+        for shown in resolved.shown().filter(|shown| security_settings::is_secret(shown.name)) {
             if let Source::File { path, .. } = shown.source {
                 files.insert((path, "secrets in clear text"));
             }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use client::admin::read_settings;
 use config::properties::escape;
 use config::settings::SETTINGS;
-use config::{Inputs, Resolved, Source, log, resolve, trust, variable_name};
+use config::{Inputs, Resolved, Source, log, resolve, security_settings, variable_name};
 
 use super::Outcome;
 
@@ -185,7 +185,7 @@ pub(super) fn effective(resolved: &Resolved) -> String {
         // Comments stand on lines of their own: what follows a value would be part of it.
         match &shown.source {
             Source::Default => _ = writeln!(text, "# {} = {value}", shown.name),
-            source if trust::is_secret(shown.name) => {
+            source if security_settings::is_secret(shown.name) => {
                 _ = writeln!(text, "# from {source}\n# {} = [hidden]", shown.name);
             }
             source => _ = writeln!(text, "# from {source}\n{} = {value}", shown.name),
@@ -200,7 +200,7 @@ pub(super) fn effective(resolved: &Resolved) -> String {
 /// Every setting, explained.
 pub(super) fn docs() -> String {
     let mut text = String::new();
-    for row in SETTINGS.iter().chain(trust::rows()) {
+    for row in SETTINGS.iter().chain(security_settings::rows()) {
         let unit = if row.unit.is_empty() { String::new() } else { format!(" {}", row.unit) };
         let default = if row.default.is_empty() { "none" } else { row.default };
         let default = format!("{default}{unit}");
@@ -229,7 +229,7 @@ pub(super) fn docs() -> String {
 fn explain(text: &mut String, name: &str, sentence: &str, values: &str, default: &str) {
     let variable = variable_name(name);
     _ = writeln!(text, "{name}\n    {sentence}");
-    if trust::is_per_listener(name) {
+    if security_settings::is_per_listener(name) {
         _ = writeln!(text, "    for one listener: listener.name.LISTENER.{name}");
     }
     _ = writeln!(text, "    values: {values}; default: {default}\n    variable: {variable}\n");
@@ -340,7 +340,7 @@ mod tests {
     #[test]
     fn the_docs_name_every_setting() {
         let text = docs();
-        for row in SETTINGS.iter().chain(trust::rows()) {
+        for row in SETTINGS.iter().chain(security_settings::rows()) {
             assert!(text.contains(&format!("{}\n    {}", row.name, row.sentence)));
         }
         for property in log::properties() {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use client::admin::read_settings;
-use config::{properties, trust, typos};
+use config::{properties, security_settings, typos};
 
 /// The secret values, the longest first.
 pub(super) struct Secrets(Vec<String>);
@@ -32,7 +32,7 @@ impl Secrets {
                 all.extend(of_login_module(&value).map(String::from));
             } else if name.ends_with(".user.info") {
                 all.extend(value.split_once(':').map(|(_, password)| password.to_owned()));
-            } else if trust::is_secret(&name) || name.ends_with(".token") {
+            } else if security_settings::is_secret(&name) || name.ends_with(".token") {
                 all.extend(value.lines().map(|line| line.trim().to_owned()));
             }
         }
@@ -55,7 +55,7 @@ impl Secrets {
             }
             text = hidden + &text[copied..];
         }
-        trust::hide_logins(&text)
+        security_settings::hide_logins(&text)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::admin::{Admin, Alter, Config, Resource};
-use config::{dynamic, trust};
+use config::{dynamic, security_settings};
 use serde_json::json;
 
 use super::{Subject, explained};
@@ -63,7 +63,7 @@ impl Known {
     }
 
     fn is_secret(&self, name: &str) -> bool {
-        trust::is_secret(name) || self.all().any(|it| it.name == name && it.sensitive)
+        security_settings::is_secret(name) || self.all().any(|it| it.name == name && it.sensitive)
     }
 
     /// The sentence that says why a setting does nothing, if that is so.

@@ -110,7 +110,7 @@ impl Layers {
     }
 
     /// Fills `config.security`, and returns the settings as they may be shown.
-    pub(super) fn finish_trust(&mut self, config: &mut BrokerConfig) -> Vec<ConfigEntry> {
+    pub(super) fn finish_security(&mut self, config: &mut BrokerConfig) -> Vec<ConfigEntry> {
         let map = protocol_map(self.text(MAP)).unwrap_or_else(|why| {
             self.wrong(MAP, &why);
             BTreeMap::new()
@@ -156,9 +156,9 @@ impl Layers {
 
     /// `is_protected`: one of the node's listeners has TLS or SASL.
     fn values(&mut self, listeners: &[String], is_protected: bool) -> Values {
-        let keys = if self.trust.is_empty() { Vec::new() } else { keys(listeners) };
+        let keys = if self.security.is_empty() { Vec::new() } else { keys(listeners) };
         let (mut values, mut unknown) = (Values::new(), Vec::new());
-        for (name, text, source) in std::mem::take(&mut self.trust) {
+        for (name, text, source) in std::mem::take(&mut self.security) {
             // Kafka's images write `_` as `__`, and `-` as `___`.
             let variable = name.replace("___", "_").replace("__", "_");
             let found = keys.iter().find(|(key, _)| match source {
