@@ -1,6 +1,6 @@
 //! The cluster's metadata as a value: brokers, topics, partitions, settings, producer ids, access.
 //!
-//! It is the controller's hard state and, frozen at an offset, the content of an
+//! It is the controller's replicated state and, frozen at an offset, the content of an
 //! [`crate::image::Image`]. Copies are cheap ([`map::SharedMap`]); only [`Cluster::apply`] changes
 //! one. `Send + Sync`: crosses lanes inside an image.
 

@@ -1,6 +1,6 @@
 //! The controller: the machine that owns the cluster's metadata.
 //!
-//! Its hard state is a [`Cluster`] and its records are [`Record`]s. Its soft state is the time of
+//! Its replicated state is a [`Cluster`] and its records are [`Record`]s. Its soft state is the time of
 //! the last contact with each broker, and its last [`Report`] ([`Volatile`]). Rules and messages follow Kafka's controller
 //! (`ReplicationControlManager`, `ClusterControlManager`, `BrokerHeartbeatManager`,
 //! `ConfigurationControlManager`, `ControllerApis`). Refusals are domain values that `net` maps to
@@ -151,10 +151,10 @@ impl Machine for Controller {
                 Reply::AlteredTier(tiers::alter(seen, &mut soft.position, *change, records))
             }
             Request::AllocateProducerIds { broker, epoch } => Reply::AllocatedProducerIds(
-                producer_ids::allocate(seen.hard, broker, epoch, records),
+                producer_ids::allocate(seen.replicated, broker, epoch, records),
             ),
             Request::PurgedTopics { broker, topics } => {
-                topics::purged(seen.hard, broker, topics, records);
+                topics::purged(seen.replicated, broker, topics, records);
                 Reply::PurgedTopics
             }
         };
@@ -191,8 +191,8 @@ impl Machine for Controller {
         soft.deadline()
     }
 
-    fn apply(hard: &mut Cluster, at: Offset, record: &Record) {
-        hard.apply(at, record);
+    fn apply(replicated: &mut Cluster, at: Offset, record: &Record) {
+        replicated.apply(at, record);
     }
 }
 
@@ -205,7 +205,7 @@ fn step(
 ) {
     let (records, mut changes) = (&mut out.records, Changes::new(seen));
     let unfenced =
-        |id| seen.hard.broker(id).filter(|it| !it.fenced).expect("else it was cancelled");
+        |id| seen.replicated.broker(id).filter(|it| !it.fenced).expect("else it was cancelled");
     match task {
         Task::Fence(id) => _ = liveness::fence(seen, soft, &from, unfenced(id), records),
         Task::Stop(id) => _ = liveness::stop(seen, soft, &from, unfenced(id), records),

@@ -156,7 +156,7 @@ impl Machine for Groups {
         }
         let mut members = 0;
         let from = from.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        for (name, group) in seen.hard.groups.iter_from(from) {
+        for (name, group) in seen.replicated.groups.iter_from(from) {
             match group {
                 Group::Classic(Some(value)) if !value.members.is_empty() => {
                     let mut live = Live::from_value(value);
@@ -212,8 +212,10 @@ impl Machine for Groups {
         request: Request,
         out: &mut Outcome<Groups>,
     ) {
-        let conflict = share::name_conflict(seen.hard, &request);
-        if let Some(refusal) = conflict.or_else(|| streams::name_conflict(seen.hard, &request)) {
+        let conflict = share::name_conflict(seen.replicated, &request);
+        if let Some(refusal) =
+            conflict.or_else(|| streams::name_conflict(seen.replicated, &request))
+        {
             return out.reply(from, refusal);
         }
         let reply = match request {
@@ -247,7 +249,7 @@ impl Machine for Groups {
                 let mut context = context(seen, name, &mut soft.timers, out);
                 let topics = &soft.topics;
                 return offsets::commit::commit(
-                    seen.hard,
+                    seen.replicated,
                     live,
                     topics,
                     &mut context,
@@ -257,7 +259,7 @@ impl Machine for Groups {
             }
             Request::FetchOffsets(groups) => {
                 groups.iter().for_each(|one| soft.see(seen, one.view.clone()));
-                let fetch = |one| offsets::fetch::fetch(seen.hard, soft, one);
+                let fetch = |one| offsets::fetch::fetch(seen.replicated, soft, one);
                 let full = |one: FetchOffsets| Fetched {
                     group: one.group,
                     topics: Err(GroupFault::AnswerFull),
@@ -269,15 +271,15 @@ impl Machine for Groups {
                 let named = check_name(&delete.group);
                 Reply::OffsetsDeleted(named.and_then(|()| {
                     let room = seen.config.records_bytes_max;
-                    offsets::commit::delete(seen.hard, live, delete, &mut out.records, room)
+                    offsets::commit::delete(seen.replicated, live, delete, &mut out.records, room)
                 }))
             }
             Request::Describe(names) => {
-                let describe = |name| describe::describe(seen.hard, soft, name);
+                let describe = |name| describe::describe(seen.replicated, soft, name);
                 let full = |name| describe::refused(name, GroupFault::AnswerFull);
                 Reply::Described(until_full(names, describe, Described::size, full))
             }
-            Request::List(list) => Reply::Listed(describe::list(seen.hard, soft, &list)),
+            Request::List(list) => Reply::Listed(describe::list(seen.replicated, soft, &list)),
             Request::Delete(names) => Reply::Deleted(decide_delete(seen, soft, names, out)),
             Request::See(view) => {
                 soft.see(seen, view);
@@ -294,8 +296,9 @@ impl Machine for Groups {
             }
             Request::ForgetTopics(mut topics, view) => {
                 // Every machine gets all names. Pending offsets have no index by topic.
-                topics
-                    .retain(|it| seen.hard.offsets.has_topic(it) || !seen.hard.pending.is_empty());
+                topics.retain(|it| {
+                    seen.replicated.offsets.has_topic(it) || !seen.replicated.pending.is_empty()
+                });
                 soft.see(seen, view);
                 let at = (seen.at.wall, seen.at.now);
                 soft.sweep.forget(topics, at, &mut soft.timers);
@@ -336,42 +339,47 @@ impl Machine for Groups {
         soft.timers.first()
     }
 
-    fn apply(hard: &mut Replicated, at: Offset, record: &Record) {
+    fn apply(replicated: &mut Replicated, at: Offset, record: &Record) {
         match record {
-            Record::Offset(key, Some(value)) => hard.commit(key, at, value),
+            Record::Offset(key, Some(value)) => replicated.commit(key, at, value),
             Record::Offset(key, None) => {
-                hard.pending.supersede(key, at);
-                hard.offsets.remove(&key.group, &key.topic, key.partition);
+                replicated.pending.supersede(key, at);
+                replicated.offsets.remove(&key.group, &key.topic, key.partition);
             }
             Record::Classic(name, value) => {
                 // A log written by other software may leave offsets behind. Ringbolt deletes them
                 // first.
-                let keeps_name = hard.keeps_name(name);
-                hard.groups.apply_classic(name, value.as_ref(), keeps_name);
+                let keeps_name = replicated.keeps_name(name);
+                replicated.groups.apply_classic(name, value.as_ref(), keeps_name);
             }
             Record::Consumer(record) => {
-                let keeps_name = hard.keeps_name(&record.group);
-                hard.groups.apply_consumer(&record.group, &record.change, keeps_name);
+                let keeps_name = replicated.keeps_name(&record.group);
+                replicated.groups.apply_consumer(&record.group, &record.change, keeps_name);
             }
-            Record::Share(record) => share::apply(&mut hard.shares, record),
-            Record::Streams(record) => streams::apply(hard, record),
+            Record::Share(record) => share::apply(&mut replicated.shares, record),
+            Record::Streams(record) => streams::apply(replicated, record),
             Record::Unknown(_) => {}
         }
     }
 
-    fn apply_pending(hard: &mut Replicated, at: Offset, producer: ProducerId, record: &Record) {
+    fn apply_pending(
+        replicated: &mut Replicated,
+        at: Offset,
+        producer: ProducerId,
+        record: &Record,
+    ) {
         // Transactions commit offsets and nothing else.
         if let Record::Offset(key, Some(value)) = record {
-            hard.pending.put(producer, key, at, value);
+            replicated.pending.put(producer, key, at, value);
         }
     }
 
-    fn apply_end(hard: &mut Replicated, producer: ProducerId, commit: bool) {
-        for (group, offsets) in hard.pending.end(producer).into_iter().filter(|_| commit) {
+    fn apply_end(replicated: &mut Replicated, producer: ProducerId, commit: bool) {
+        for (group, offsets) in replicated.pending.end(producer).into_iter().filter(|_| commit) {
             let mut key = OffsetKey { group, topic: String::new(), partition: 0 };
             for (place, at, value) in offsets {
                 (key.topic, key.partition) = place;
-                hard.commit(&key, at, &value);
+                replicated.commit(&key, at, &value);
             }
         }
     }
@@ -439,7 +447,7 @@ fn context<'a>(
     timers: &'a mut Timers,
     out: &'a mut Outcome<Groups>,
 ) -> ClassicContext<'a> {
-    let written = match seen.hard.groups.get(&group) {
+    let written = match seen.replicated.groups.get(&group) {
         Some(Group::Classic(value)) => value.cloned(),
         Some(Group::Consumer(_)) | None => None,
     };
@@ -489,7 +497,7 @@ fn decide_join(
     soft.see(seen, std::mem::take(&mut join.topics));
     // A consumer or streams group without members makes room for a classic one.
     let (mut is_there, mut makes_room) = (soft.live.contains_key(&*join.group), Vec::new());
-    let found = seen.hard.groups.find(&join.group);
+    let found = seen.replicated.groups.find(&join.group);
     let checked = check_join(seen, &join).and_then(|()| check_room(soft, &join));
     match found {
         Some((name, Group::Consumer(group))) if group.members().len() > 0 && checked.is_ok() => {
@@ -500,7 +508,7 @@ fn decide_join(
             let gone = |change| Record::Consumer(consumer::Record { group: name.clone(), change });
             makes_room.extend(group.tombstones().into_iter().map(gone));
         }
-        Some((name, _)) if streams::find(seen.hard, name).is_some() => {
+        Some((name, _)) if streams::find(seen.replicated, name).is_some() => {
             makes_room.extend(streams::StreamsGroup::tombstones(name));
         }
         Some((_, Group::Classic(_))) => is_there = true,
@@ -540,7 +548,7 @@ fn decide_sync(
     out: &mut Outcome<Groups>,
 ) {
     soft.see(seen, std::mem::take(&mut sync.topics));
-    if let Some(found) = consumers::find(seen.hard, &sync.group) {
+    if let Some(found) = consumers::find(seen.replicated, &sync.group) {
         return out.reply(from, Reply::Synced(consumers::decide_sync(seen, soft, found, sync)));
     }
     let name = soft.name(&sync.group);
@@ -563,7 +571,7 @@ fn decide_heartbeat(
     out: &mut Outcome<Groups>,
 ) {
     soft.see(seen, std::mem::take(&mut beat.topics));
-    if let Some(found) = consumers::find(seen.hard, &beat.group) {
+    if let Some(found) = consumers::find(seen.replicated, &beat.group) {
         let answer = consumers::decide_classic_heartbeat(seen, soft, found, beat);
         return match answer {
             // Soft state: its session goes on.
@@ -588,7 +596,7 @@ fn decide_leave(
 ) -> Result<Vec<Left>, GroupFault> {
     check_name(&leave.group)?;
     soft.see(seen, std::mem::take(&mut leave.topics));
-    if let Some(found) = consumers::find(seen.hard, &leave.group) {
+    if let Some(found) = consumers::find(seen.replicated, &leave.group) {
         return Ok(consumers::decide_leave(seen, soft, found, leave, out));
     }
     let name = soft.name(&leave.group);

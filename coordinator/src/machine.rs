@@ -1,6 +1,6 @@
 //! The interface of a replicated machine: state that is stored in a log.
 //!
-//! A machine has *hard* state, which only [`Machine::apply`] changes and which a replay of the log
+//! A machine has *replicated* state, which only [`Machine::apply`] changes and which a replay of the log
 //! rebuilds. Its *soft* state is lost when its driver ends. A decision reads the state and returns
 //! the records that carry it out. [`crate::runtime`] appends and applies them, and holds each reply
 //! until everything that the machine had seen is committed (except replies about soft state only,
@@ -67,7 +67,7 @@ pub trait Machine: Sized + 'static {
     /// [`std::convert::Infallible`] if there is none.
     type Effect: 'static;
 
-    /// Sets up new soft state from the hard state, before any decision. Called once for each soft
+    /// Sets up new soft state from the replicated state, before any decision. Called once for each soft
     /// state, and again while it [is beginning](Machine::is_beginning). Emits again the effects that may not have finished. By default does nothing.
     fn begin(_seen: Observed<'_, Self>, _soft: &mut Self::Volatile, _out: &mut Outcome<Self>) {}
 
@@ -88,7 +88,7 @@ pub trait Machine: Sized + 'static {
         true
     }
 
-    /// Decides one request. Neither waits nor changes hard state: changes go to `out.records`, and
+    /// Decides one request. Neither waits nor changes replicated state: changes go to `out.records`, and
     /// responses (to this or to earlier requests) go to `out.replies`.
     fn decide(
         seen: Observed<'_, Self>,
@@ -107,13 +107,13 @@ pub trait Machine: Sized + 'static {
     /// Applies `record`, at offset `at`. Cannot fail, because a logged record is already decided.
     /// Panics on a record that contradicts the state, because then the machine did not write this
     /// log.
-    fn apply(hard: &mut Self::Replicated, at: Offset, record: &Self::Record);
+    fn apply(replicated: &mut Self::Replicated, at: Offset, record: &Self::Record);
 
     /// `record`, at offset `at`, is part of an open transaction of `producer`: it counts once the
     /// transaction is committed. Called only where requests come in the name of producers; by
     /// default such a record counts for nothing.
     fn apply_pending(
-        _hard: &mut Self::Replicated,
+        _replicated: &mut Self::Replicated,
         _at: Offset,
         _producer: ProducerId,
         _record: &Self::Record,
@@ -122,7 +122,7 @@ pub trait Machine: Sized + 'static {
 
     /// The open transaction of `producer` in this log ends: its records count if `commit` is true,
     /// else they never will. There may be none.
-    fn apply_end(_hard: &mut Self::Replicated, _producer: ProducerId, _commit: bool) {}
+    fn apply_end(_replicated: &mut Self::Replicated, _producer: ProducerId, _commit: bool) {}
 }
 
 /// A machine whose state grows as its clients wish. Its host keeps it within a limit by these estimates.
@@ -130,25 +130,29 @@ pub trait Footprint: Machine {
     /// The bytes of its state by key, a group id or transactional id: in order, `from` a key on. It takes a
     /// look at each group, member or id.
     fn sizes<'s>(
-        hard: &'s Self::Replicated,
+        replicated: &'s Self::Replicated,
         soft: &'s Self::Volatile,
         from: Bound<&'s str>,
     ) -> impl Iterator<Item = (&'s str, usize)>;
     /// The bytes that a request would add: none if it only uses state that is there.
-    fn growth(hard: &Self::Replicated, soft: &Self::Volatile, request: &Self::Request) -> usize;
+    fn growth(
+        replicated: &Self::Replicated,
+        soft: &Self::Volatile,
+        request: &Self::Request,
+    ) -> usize;
     /// Makes a request do without some growth that its client has not asked for. False: there is no more of that.
-    fn postpone_growth(_hard: &Self::Replicated, _request: &mut Self::Request) -> bool {
+    fn postpone_growth(_replicated: &Self::Replicated, _request: &mut Self::Request) -> bool {
         false
     }
 }
 
-/// How many copies of a name a machine keeps: in its hard state and in its soft state.
+/// How many copies of a name a machine keeps: in its replicated state and in its soft state.
 pub const LISTED_WEIGHT: usize = 2;
 
 /// The inputs that a machine may read while it decides.
 pub struct Observed<'a, M: Machine> {
-    /// Its hard state, including everything appended so far.
-    pub hard: &'a M::Replicated,
+    /// Its replicated state, including everything appended so far.
+    pub replicated: &'a M::Replicated,
     /// Its limits and defaults.
     pub config: &'a M::Config,
     /// The moment.

@@ -53,8 +53,8 @@ struct Inner<E: Env, M: Machine> {
     env: E,
     journal: PartitionWriter<E>,
     driver: Driver<E, M, JournalCommit<E>>,
-    hard: RefCell<M::Replicated>,
-    /// `hard` reflects the log below this offset.
+    replicated: RefCell<M::Replicated>,
+    /// `replicated` reflects the log below this offset.
     applied: Cell<Offset>,
     replaying: Cell<bool>,
     /// A replay has found other bytes than were written, or none.
@@ -133,7 +133,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         let runtime = Runtime(Rc::new(Inner {
             env: env.clone(),
             driver: Driver::new(env, config, sink),
-            hard: RefCell::default(),
+            replicated: RefCell::default(),
             applied: Cell::new(journal.start()),
             journal,
             replaying: Cell::new(true),
@@ -189,7 +189,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
 
     /// Looks at the state, committed or not. It is empty while the machine loads.
     pub fn with_state<T>(&self, look: impl FnOnce(&M::Replicated, &M::Volatile) -> T) -> T {
-        self.0.driver.with_soft(|soft| look(&self.0.hard.borrow(), soft))
+        self.0.driver.with_soft(|soft| look(&self.0.replicated.borrow(), soft))
     }
 
     /// Changes the settings for later decisions.
@@ -249,7 +249,7 @@ impl<E: Env, M: Machine> Inner<E, M> {
     /// Stops the runtime, fails the waiting requests and drops the state. The first reason counts.
     fn end(&self, why: RequestError) {
         self.driver.end(why);
-        self.hard.take();
+        self.replicated.take();
     }
 
     /// Fails unless the machine's state matches the log. Starts a replay if it does not.
@@ -275,16 +275,16 @@ impl<E: Env, M: Machine> Inner<E, M> {
     async fn replay(&self) -> Result<u64, Loading<M>> {
         self.driver.reset();
         // Keeping the old state during the replay would double the memory.
-        self.hard.take();
-        let mut hard = M::Replicated::default();
+        self.replicated.take();
+        let mut replicated = M::Replicated::default();
         let bound = match active() {
             Some(Mutant::LoadsToWatermark) => self.journal.committed(),
             _ => Offset::MAX,
         };
-        let apply = |entry| transactions::apply::<M>(&mut hard, bound, entry);
+        let apply = |entry| transactions::apply::<M>(&mut replicated, bound, entry);
         let (end, bytes) = self.journal.replay(&self.env, apply).await?;
         if !self.driver.has_ended() {
-            self.hard.replace(hard);
+            self.replicated.replace(replicated);
             self.applied.set(end);
         }
         Ok(bytes)
@@ -309,20 +309,20 @@ struct Writer<'a, E: Env, M: Machine> {
 }
 
 impl<E: Env, M: Machine> Log<M, JournalCommit<E>> for Writer<'_, E, M> {
-    fn hard(&self) -> impl Deref<Target = M::Replicated> {
-        self.inner.hard.borrow()
+    fn replicated(&self) -> impl Deref<Target = M::Replicated> {
+        self.inner.replicated.borrow()
     }
 
     fn append(&mut self, records: &[M::Record], wall: Timestamp) -> Result<(), ProposeError> {
-        let Inner { journal, hard, applied, .. } = self.inner;
+        let Inner { journal, replicated, applied, .. } = self.inner;
         let base = journal.propose(records, self.part.as_ref(), wall)?;
         assert_eq!(base, applied.get(), "the machine alone writes its log");
-        let hard = &mut *hard.borrow_mut();
+        let replicated = &mut *replicated.borrow_mut();
         for record in records {
             let at = applied.replace(applied.get().plus(1));
             match self.part {
-                None => M::apply(hard, at, record),
-                Some(part) => M::apply_pending(hard, at, part.producer, record),
+                None => M::apply(replicated, at, record),
+                Some(part) => M::apply_pending(replicated, at, part.producer, record),
             }
         }
         assert_eq!(journal.end(), applied.get(), "a record takes one offset");

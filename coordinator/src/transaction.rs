@@ -92,7 +92,7 @@ impl Machine for Transactions {
 
     fn begin(seen: Observed<'_, Self>, soft: &mut Volatile, out: &mut Outcome<Self>) {
         sweep::begin(seen, soft);
-        for (id, transaction) in seen.hard {
+        for (id, transaction) in seen.replicated {
             if transaction.state == State::Ongoing && !is_active(Mutant::TimeoutsForgotten) {
                 soft.watch(seen, id, transaction);
             }
@@ -134,7 +134,7 @@ impl Machine for Transactions {
                 end::complete(seen, &decision, out);
                 Reply::Completed
             }
-            Request::Describe(ids) => Reply::Described(describe::describe(seen.hard, ids)),
+            Request::Describe(ids) => Reply::Described(describe::describe(seen.replicated, ids)),
             Request::List(list) => Reply::Listed(describe::list(seen, &list)),
         };
         match active() {
@@ -151,7 +151,7 @@ impl Machine for Transactions {
                 Alarm::Sweep if out.records.is_empty() => return sweep::step(seen, soft, out),
                 Alarm::Sweep => return soft.timers.set(Alarm::Sweep, seen.at.now),
                 Alarm::Timeout(id) => {
-                    let Some(transaction) = seen.hard.get(&id) else { continue };
+                    let Some(transaction) = seen.replicated.get(&id) else { continue };
                     if transaction.state != State::Ongoing {
                         continue;
                     }
@@ -171,12 +171,12 @@ impl Machine for Transactions {
         soft.timers.first()
     }
 
-    fn apply(hard: &mut Replicated, _at: Offset, record: &Record) {
+    fn apply(replicated: &mut Replicated, _at: Offset, record: &Record) {
         match record {
             Record::Transaction(id, Some(transaction)) => {
-                hard.insert(id.clone(), transaction.clone());
+                replicated.insert(id.clone(), transaction.clone());
             }
-            Record::Transaction(id, None) => _ = hard.remove(id),
+            Record::Transaction(id, None) => _ = replicated.remove(id),
             Record::Unknown(_) => {}
         }
     }
@@ -200,23 +200,24 @@ fn partitions_bytes(transaction: &Transaction) -> usize {
 
 impl Footprint for Transactions {
     fn sizes<'s>(
-        hard: &'s Replicated,
+        replicated: &'s Replicated,
         _: &'s Volatile,
         from: Bound<&'s str>,
     ) -> impl Iterator<Item = (&'s str, usize)> {
-        hard.range::<str, _>((from, Bound::Unbounded))
+        replicated
+            .range::<str, _>((from, Bound::Unbounded))
             .map(|(id, it)| (&**id, LISTED_WEIGHT * id.len() + ID_BYTES + partitions_bytes(it)))
     }
 
-    fn growth(hard: &Replicated, _: &Volatile, request: &Request) -> usize {
+    fn growth(replicated: &Replicated, _: &Volatile, request: &Request) -> usize {
         let added = |add: &request::AddPartitions| {
-            let known = hard.get(&*add.transactional_id).filter(|_| !add.verify_only)?;
+            let known = replicated.get(&*add.transactional_id).filter(|_| !add.verify_only)?;
             let topics = add.partitions.iter().map(|(topic, all)| topic_bytes(topic, all.len()));
             Some(topics.sum::<usize>() + if known.partitions.is_empty() { OPEN_BYTES } else { 0 })
         };
         match request {
             Request::InitProducerId(init)
-                if init.new_id.is_some() && !hard.contains_key(&*init.transactional_id) =>
+                if init.new_id.is_some() && !replicated.contains_key(&*init.transactional_id) =>
             {
                 LISTED_WEIGHT * init.transactional_id.len() + ID_BYTES
             }

@@ -623,7 +623,7 @@ fn a_deleted_topic_takes_its_offsets_along_in_steps() {
         g.now(Request::ForgetTopics(vec!["t".into(), "unheard".into()], Default::default()));
     assert_eq!(reply, Reply::Forgotten);
     g.pass_ms(0);
-    assert_eq!(g.hard.offsets.len(), 1_501, "a bounded step at a time");
+    assert_eq!(g.replicated.offsets.len(), 1_501, "a bounded step at a time");
     assert_eq!(g.commit("", -1, 9), None, "the topic is there again");
     g.pass_ms(1_000);
     assert_eq!((g.fetch("t", 7), g.fetch("u", 0)), (None, Some(0)));
@@ -868,9 +868,13 @@ fn a_group_with_more_offsets_than_a_batch_holds_is_deleted_in_steps() {
         assert_eq!(g.commit_with(commit), None);
     }
     assert_eq!(g.delete("g"), Some(GroupFault::AnswerFull), "the client asks again");
-    assert!((1..400).contains(&g.hard.offsets.len()), "{} are left", g.hard.offsets.len());
+    assert!(
+        (1..400).contains(&g.replicated.offsets.len()),
+        "{} are left",
+        g.replicated.offsets.len()
+    );
     assert_eq!(g.delete("g"), None);
-    assert_eq!((g.state(), g.hard.offsets.len()), ("Dead", 0));
+    assert_eq!((g.state(), g.replicated.offsets.len()), ("Dead", 0));
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn resident() -> usize {
 /// Commits offsets spread over these groups and topics. Returns the memory per offset.
 fn cost(groups: u32, topics: u32) -> usize {
     let before = resident();
-    let mut hard = Replicated::default();
+    let mut replicated = Replicated::default();
     let partitions = OFFSETS / groups / topics;
     // As they come: every group commits its partitions again and again, here twice.
     for round in 0..2 {
@@ -42,15 +42,15 @@ fn cost(groups: u32, topics: u32) -> usize {
                         expires: None,
                     };
                     let record = Record::Offset(key, Some(value));
-                    Groups::apply(&mut hard, Offset::ZERO, &record);
+                    Groups::apply(&mut replicated, Offset::ZERO, &record);
                 }
             }
         }
     }
-    assert_eq!(hard.offsets.len(), (groups * topics * partitions) as usize);
+    assert_eq!(replicated.offsets.len(), (groups * topics * partitions) as usize);
     let grown = resident() - before;
     // The next case could reuse freed memory, and would then seem to cost nothing.
-    std::mem::forget(hard);
+    std::mem::forget(replicated);
     grown / OFFSETS as usize
 }
 

@@ -232,11 +232,11 @@ fn commit() -> (Replicated, Volatile, GroupConfig, Request) {
 #[library_benchmark]
 #[bench::of_ten_offsets(commit())]
 fn group_commit(
-    (hard, mut soft, config, request): (Replicated, Volatile, GroupConfig, Request),
+    (replicated, mut soft, config, request): (Replicated, Volatile, GroupConfig, Request),
 ) -> Outcome<Groups> {
     let at = Moment { now: Instant::ZERO, wall: NOW, ages_by: NOW, random: [1, 2] };
     let mut out = Outcome::default();
-    let seen = Observed { hard: &hard, config: &config, at };
+    let seen = Observed { replicated: &replicated, config: &config, at };
     Groups::decide(seen, &mut soft, Token(1), request, &mut out);
     out
 }

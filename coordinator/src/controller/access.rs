@@ -59,10 +59,10 @@ pub(super) fn alter(
     validate_only: bool,
     records: &mut Vec<Record>,
 ) -> Vec<Result<Edited, Refusal>> {
-    if let Err(refusal) = admit_access(seen.hard, edits.len()) {
+    if let Err(refusal) = admit_access(seen.replicated, edits.len()) {
         return vec![Err(refusal); edits.len()];
     }
-    let access = seen.hard.access().clone();
+    let access = seen.replicated.access().clone();
     let mut pending = Pending { seen, access, records: Vec::new(), compared: 0, deleted: 0 };
     let results = edits.into_iter().map(|edit| pending.edit(edit)).collect();
     if !validate_only {
@@ -73,7 +73,7 @@ pub(super) fn alter(
 
 /// Removes the tokens that have expired.
 pub(super) fn sweep(seen: Observed<'_, Controller>, records: &mut Vec<Record>) {
-    let tokens = seen.hard.access().tokens.iter();
+    let tokens = seen.replicated.access().tokens.iter();
     let expired = tokens.filter(|(_, token)| token.expires_ms < seen.at.ages_by.0);
     let removals = expired.map(|(id, _)| AccessChange::TokenRemoved(id.to_string()));
     records.extend(removals.map(Record::AccessChanged));
@@ -167,7 +167,7 @@ impl Pending<'_> {
     /// As in Kafka, each filter also reports the rules that an earlier one of the request deleted.
     fn delete_acls(&mut self, filter: &Filter) -> Result<Vec<Acl>, Refusal> {
         let mut found = Vec::new();
-        for acl in self.seen.hard.acls().of(filter.principal.as_deref()) {
+        for acl in self.seen.replicated.acls().of(filter.principal.as_deref()) {
             self.compared += 1;
             limit(self.compared, COMPARISONS_MAX, "comparisons of ACLs; send fewer filters")?;
             found.extend(filter.matches(acl).then_some(acl));

@@ -24,7 +24,7 @@ pub(super) fn register(
     mut registration: Registration,
     records: &mut Vec<Record>,
 ) -> Result<Option<Registered>, Refusal> {
-    let cluster = seen.hard;
+    let cluster = seen.replicated;
     let id = registration.id;
     check(seen, soft, &registration)?;
     if let Some(known) = cluster.broker(id) {
@@ -118,7 +118,7 @@ fn loss(seen: Observed<'_, Controller>, known: &Broker, registration: &Registrat
         Some(Mutant::LossForgotten) => Loss::Nothing,
         _ if is_other(known.directory, *directory) => Loss::Everything,
         Some(Mutant::OldCopyBelieved) => *lost,
-        _ if same && !follows(seen.hard, known, registration) => (*lost).max(Loss::Recent),
+        _ if same && !follows(seen.replicated, known, registration) => (*lost).max(Loss::Recent),
         _ => *lost,
     }
 }
@@ -166,7 +166,7 @@ fn check(
     soft: &mut Volatile,
     registration: &Registration,
 ) -> Result<(), Refusal> {
-    let cluster = seen.hard;
+    let cluster = seen.replicated;
     let Registration { id, endpoints, cluster: belongs_to, directory, .. } = registration;
     if id.0 < 0 || endpoints.is_empty() {
         let message = format!("Broker {id} needs a non-negative id and an endpoint.");
@@ -238,7 +238,7 @@ pub(super) fn unregister(
     broker: BrokerId,
     records: &mut Vec<Record>,
 ) -> Result<Option<()>, Refusal> {
-    let Some(known) = seen.hard.broker(broker) else {
+    let Some(known) = seen.replicated.broker(broker) else {
         let message = format!("Broker ID {broker} is not currently registered");
         return Err(Refusal::new(RefusalKind::UnknownBroker, message));
     };

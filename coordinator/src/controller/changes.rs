@@ -41,7 +41,7 @@ impl<'a> Changes<'a> {
     /// A partition as it will be.
     pub(super) fn partition(&self, id: TopicPartition) -> Option<&Partition> {
         let changed = self.changed.get(&id.topic).and_then(|topic| topic.get(&id.partition));
-        changed.or_else(|| self.seen.hard.topic_by_id(id.topic)?.partition(id.partition))
+        changed.or_else(|| self.seen.replicated.topic_by_id(id.topic)?.partition(id.partition))
     }
 
     /// Sets the new state of a partition.
@@ -81,10 +81,10 @@ impl<'a> Changes<'a> {
         concerns: impl Fn(&Partition) -> bool,
         target: impl Fn(&Topic, TopicPartition, &Partition, &Rules) -> Option<Target>,
     ) -> Option<Cursor> {
-        let Observed { hard, config, .. } = self.seen;
+        let Observed { replicated, config, .. } = self.seen;
         let most = config.elections_max.max(1);
         let (mut looks_left, mut tries_left) = (most.saturating_mul(LOOKS_PER_CHANGE), most);
-        for topic in hard.topics_from(&from.topic) {
+        for topic in replicated.topics_from(&from.topic) {
             let (first, mut rules) =
                 (if topic.name == from.topic { from.partition } else { 0 }, None);
             for at in first..topic.partitions.len() {
@@ -98,7 +98,7 @@ impl<'a> Changes<'a> {
                     continue;
                 }
                 tries_left -= 1;
-                let rules = rules.get_or_insert_with(|| Rules::of(topic, hard, config));
+                let rules = rules.get_or_insert_with(|| Rules::of(topic, replicated, config));
                 let id = TopicPartition { topic: topic.id, partition: PartitionIndex(at as i32) };
                 let settled = target(topic, id, before, rules)
                     .and_then(|target| target.settle(before, rules, candidates));
@@ -116,7 +116,7 @@ impl<'a> Changes<'a> {
     pub(super) fn leave(&mut self, from: &Cursor, broker: BrokerId, stops: bool) -> Option<Cursor> {
         let except = Some(broker);
         let candidates =
-            Candidates { except, except_keeps: stops, ..Candidates::of(self.seen.hard) };
+            Candidates { except, except_keeps: stops, ..Candidates::of(self.seen.replicated) };
         let concerns = |it: &Partition| it.isr.contains(&broker) || it.leader == except;
         self.sweep(from, &candidates, concerns, |_, _, before, rules| {
             Some(Target { leaves: except, ..Target::of(before, Election::by(rules)) })
@@ -128,12 +128,12 @@ impl<'a> Changes<'a> {
     pub(super) fn return_with(&mut self, from: &Cursor, returning: &Returning) -> Option<Cursor> {
         let &Returning { broker, lost, is_doubted, ref unheard } = returning;
         let seen = self.seen;
-        if seen.hard.usage().of(Measure::Load(broker)) == 0 {
+        if seen.replicated.usage().of(Measure::Load(broker)) == 0 {
             return None;
         }
         let leaves = Some(broker);
-        let candidates = Candidates { except: leaves, ..Candidates::of(seen.hard) };
-        let usual = seen.hard.broker_overrides(None);
+        let candidates = Candidates { except: leaves, ..Candidates::of(seen.replicated) };
+        let usual = seen.replicated.broker_overrides(None);
         let has_synced = |topic: &Topic| {
             durability::syncs(seen, broker, durability::flush_messages(&topic.overrides, usual))
         };
@@ -146,7 +146,7 @@ impl<'a> Changes<'a> {
             let remedy = match lost {
                 Loss::Nothing | Loss::Unsynced => Remedy::Usual,
                 _ if is_doubted => Remedy::OwnLog,
-                _ => Remedy::after_loss(seen.hard, broker, before, rules),
+                _ => Remedy::after_loss(seen.replicated, broker, before, rules),
             };
             let mut target = Target::of(before, Election::by(rules));
             // No replica stays eligible here, so the last in sync should be one that is known to run.
@@ -172,9 +172,10 @@ impl<'a> Changes<'a> {
         broker: Option<BrokerId>,
         unfenced: bool,
     ) -> Option<Cursor> {
-        let hard = self.seen.hard;
-        let candidates = Candidates { also: broker.filter(|_| unfenced), ..Candidates::of(hard) };
-        let stops = |leader| hard.broker(leader).is_none_or(|leader| !leader.is_active());
+        let replicated = self.seen.replicated;
+        let candidates =
+            Candidates { also: broker.filter(|_| unfenced), ..Candidates::of(replicated) };
+        let stops = |leader| replicated.broker(leader).is_none_or(|leader| !leader.is_active());
         let concerns = |it: &Partition| {
             broker.is_none_or(|one| it.replicas.contains(&one)) && it.leader.is_none_or(stops)
         };
@@ -188,7 +189,7 @@ impl<'a> Changes<'a> {
     #[must_use]
     pub(super) fn forget(&mut self, from: &Cursor, broker: BrokerId) -> Option<Cursor> {
         let leaves = Some(broker);
-        let candidates = Candidates { except: leaves, ..Candidates::of(self.seen.hard) };
+        let candidates = Candidates { except: leaves, ..Candidates::of(self.seen.replicated) };
         let concerns = |it: &Partition| {
             it.isr.contains(&broker) || it.elr.contains(&broker) || it.leader == leaves
         };
@@ -199,7 +200,7 @@ impl<'a> Changes<'a> {
 
     /// The settings of a topic have become `rules`.
     pub(super) fn rule(&mut self, topic: &Topic, rules: &Rules) {
-        let candidates = Candidates::of(self.seen.hard);
+        let candidates = Candidates::of(self.seen.replicated);
         for (partition, before) in topic.partitions() {
             let target = Target::of(before, Election::by(rules));
             if let Some(after) = target.settle(before, rules, &candidates) {

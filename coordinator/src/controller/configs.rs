@@ -45,12 +45,12 @@ pub(super) struct SettingsRoom {
 impl SettingsRoom {
     pub(super) fn of_topics(seen: Observed<'_, Controller>) -> SettingsRoom {
         let max = seen.config.settings_bytes_max;
-        SettingsRoom { left: max.saturating_sub(seen.hard.settings_bytes()), max, checked: 0 }
+        SettingsRoom { left: max.saturating_sub(seen.replicated.settings_bytes()), max, checked: 0 }
     }
 
     fn of_groups(seen: Observed<'_, Controller>) -> SettingsRoom {
         let (all, max) = (SettingsRoom::of_topics(seen), seen.config.group_bytes_max());
-        let left = max.saturating_sub(seen.hard.usage().of(Measure::GroupBytes));
+        let left = max.saturating_sub(seen.replicated.usage().of(Measure::GroupBytes));
         if left < all.left { SettingsRoom { left, max, ..all } } else { all }
     }
 
@@ -114,7 +114,8 @@ pub(super) fn alter(
 ) -> Vec<(String, Result<(), Refusal>)> {
     let mut bytes = SettingsRoom::of_topics(seen);
     each(changes, |change| {
-        let stored = seen.hard.topic(&change.name).into_iter().flat_map(|it| it.overrides.values());
+        let stored =
+            seen.replicated.topic(&change.name).into_iter().flat_map(|it| it.overrides.values());
         bytes.check(stored.chain(change.change.values()))?;
         let record = alter_topic(seen, change, &mut bytes)?;
         if !validate_only && let Some(record) = record {
@@ -130,10 +131,12 @@ pub(super) fn alter_groups(
     validate_only: bool,
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), Refusal>)> {
-    let (most, there) = (seen.config.configured_groups_max, seen.hard.configured_group_count());
+    let (most, there) =
+        (seen.config.configured_groups_max, seen.replicated.configured_group_count());
     let (mut room, mut bytes) = (most.saturating_sub(there), SettingsRoom::of_groups(seen));
     each(changes, |change| {
-        let stored = seen.hard.group_overrides(&change.name).into_iter().flat_map(|it| it.values());
+        let stored =
+            seen.replicated.group_overrides(&change.name).into_iter().flat_map(|it| it.values());
         // Its record has the name, and no failover passes a long entry on its way to the quorum.
         bytes.check(stored.chain(change.change.values()).chain([&change.name]))?;
         let record = alter_group(seen, change, &mut room, &mut bytes)?;
@@ -148,7 +151,7 @@ pub(super) fn alter_groups(
 /// Makes this controller's `min.insync.replicas` a setting of the cluster, if that has none, as Kafka does (KIP-966).
 /// A broker with a lower one in its file would commit records that the eligible replicas lack.
 pub(super) fn publish_minimum(seen: Observed<'_, Controller>, records: &mut Vec<Record>) {
-    if seen.hard.broker_overrides(None).is_none_or(|all| !all.contains_key(MINIMUM))
+    if seen.replicated.broker_overrides(None).is_none_or(|all| !all.contains_key(MINIMUM))
         && let Some(minimum) = own_minimum(seen)
     {
         tracing::info!(
@@ -161,7 +164,7 @@ pub(super) fn publish_minimum(seen: Observed<'_, Controller>, records: &mut Vec<
 
 /// The `min.insync.replicas` of this controller's file, if brokers have to know it.
 fn own_minimum(seen: Observed<'_, Controller>) -> Option<String> {
-    let minimum = Defaults::of(seen.hard, seen.config).min_insync_to_publish()?;
+    let minimum = Defaults::of(seen.replicated, seen.config).min_insync_to_publish()?;
     let is_shared = seen.config.cluster.is_some();
     (is_shared && features::require(seen, MINIMUM, GROUP_SETTINGS).is_ok())
         .then(|| minimum.to_string())
@@ -190,11 +193,11 @@ fn each(
 fn follow(seen: Observed<'_, Controller>, change: &Record, records: &mut Vec<Record>) {
     records.push(change.clone());
     let Record::TopicOverridesChanged { topic, changes } = change else { return };
-    let Some(before) = seen.hard.topic_by_id(*topic) else { return };
+    let Some(before) = seen.replicated.topic_by_id(*topic) else { return };
     let mut after = Topic::clone(before);
     after.change_overrides(changes);
-    let rules = Rules::of(&after, seen.hard, seen.config);
-    if rules != Rules::of(before, seen.hard, seen.config) {
+    let rules = Rules::of(&after, seen.replicated, seen.config);
+    if rules != Rules::of(before, seen.replicated, seen.config) {
         let mut partitions = Changes::new(seen);
         partitions.rule(before, &rules);
         partitions.record(records);
@@ -208,13 +211,13 @@ fn follow_brokers(seen: Observed<'_, Controller>, change: &Record, records: &mut
     if *group != broker_settings(None) {
         return;
     }
-    let before = seen.hard.broker_overrides(None);
+    let before = seen.replicated.broker_overrides(None);
     let mut after = before.cloned().unwrap_or_default();
     change_overrides(&mut after, changes);
     let mut partitions = Changes::new(seen);
-    for topic in seen.hard.topics() {
-        let rules = Rules::under(topic, Some(&after), seen.hard, seen.config);
-        if rules != Rules::under(topic, before, seen.hard, seen.config) {
+    for topic in seen.replicated.topics() {
+        let rules = Rules::under(topic, Some(&after), seen.replicated, seen.config);
+        if rules != Rules::under(topic, before, seen.replicated, seen.config) {
             partitions.rule(topic, &rules);
         }
     }
@@ -233,7 +236,7 @@ fn alter_topic(
     }
     check_topic_name(&change.name)
         .map_err(|message| Refusal::new(RefusalKind::TopicNameInvalid, message))?;
-    let topic = seen.hard.topic(&change.name);
+    let topic = seen.replicated.topic(&change.name);
     let before = topic.map(|topic| topic.overrides.clone()).unwrap_or_default();
     let partitions = topic.map_or(0, |topic| topic.partitions.len());
     let after = changed(seen, &before, change.change, partitions)?;
@@ -252,11 +255,11 @@ fn alter_topic(
         return Err(Refusal::new(RefusalKind::ConfigInvalid, message));
     }
     let topic = topic.ok_or_else(unknown_topic)?;
-    super::tiers::check_settings(seen.hard, &topic.name, &before, &after)?;
+    super::tiers::check_settings(seen.replicated, &topic.name, &before, &after)?;
     durability::check_change(
         seen,
         topic,
-        flush_messages(&after, seen.hard.broker_overrides(None)),
+        flush_messages(&after, seen.replicated.broker_overrides(None)),
     )?;
     let topic = topic.id;
     bytes.take("", &before, &after)?;
@@ -284,7 +287,7 @@ fn alter_group(
         let message = format!("A group's name is longer than {NAME_BYTES_MAX} bytes.");
         return Err(Refusal::new(RefusalKind::RequestInvalid, message));
     }
-    let before = seen.hard.group_overrides(&group).cloned().unwrap_or_default();
+    let before = seen.replicated.group_overrides(&group).cloned().unwrap_or_default();
     let mut after = changed(seen, &before, change.change, 0)?;
     // No broker may go by its own file, not even until the next heartbeat.
     if let Some(minimum) = own_minimum(seen).filter(|_| group == broker_settings(None)) {
@@ -310,13 +313,13 @@ fn alter_group(
     let Some(changes) = difference(&before, &after) else { return Ok(None) };
     features::require(seen, "Settings of groups and brokers", GROUP_SETTINGS)?;
     if group == broker_settings(None) {
-        super::tiers::check_defaults(seen.hard, &before, &after)?;
-        for topic in seen.hard.topics() {
+        super::tiers::check_defaults(seen.replicated, &before, &after)?;
+        for topic in seen.replicated.topics() {
             durability::check_change(seen, topic, flush_messages(&topic.overrides, Some(&after)))?;
         }
     }
     // An operator can always drain or throttle a broker that has registered.
-    let mut brokers = seen.hard.brokers().map(|broker| Some(broker.id)).chain([None]);
+    let mut brokers = seen.replicated.brokers().map(|broker| Some(broker.id)).chain([None]);
     if is_group || !brokers.any(|id| broker_settings(id) == group) {
         bytes.take(&group, &before, &after)?;
     }
@@ -342,7 +345,7 @@ fn check_group(
         [(of_shares, "share", SHARE_VERSION, 2), (of_streams, "streams", STREAMS_VERSION, 1)];
     for (settings, kind, feature, level) in types {
         let new = settings.keys().find(|name| !before.contains_key(*name));
-        if let Some(name) = new.filter(|_| seen.hard.feature(feature) == 0) {
+        if let Some(name) = new.filter(|_| seen.replicated.feature(feature) == 0) {
             let message = format!(
                 "{name} needs {kind} groups. When all nodes run this release: kafka-features \
                  upgrade --feature {feature}={level}"

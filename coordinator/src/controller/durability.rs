@@ -23,7 +23,7 @@ pub(super) fn syncs(
     messages: Option<u64>,
 ) -> bool {
     let Some(messages) = messages else {
-        let known = seen.hard.broker(broker);
+        let known = seen.replicated.broker(broker);
         return seen.config.flush_messages == 1
             && !known.is_some_and(|it| it.features.contains_key(UNSYNCED_BY_DEFAULT));
     };
@@ -36,12 +36,12 @@ pub(super) fn check_change(
     topic: &Topic,
     after: Option<u64>,
 ) -> Result<(), Refusal> {
-    let before = flush_messages(&topic.overrides, seen.hard.broker_overrides(None));
+    let before = flush_messages(&topic.overrides, seen.replicated.broker_overrides(None));
     if before == after {
         return Ok(());
     }
     let is_at_risk = |broker: &&BrokerId| {
-        seen.hard.broker(**broker).is_some_and(|known| known.fenced)
+        seen.replicated.broker(**broker).is_some_and(|known| known.fenced)
             && !syncs(seen, **broker, before)
             && syncs(seen, **broker, after)
     };

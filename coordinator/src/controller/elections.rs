@@ -21,7 +21,7 @@ pub(super) fn elect(
     records: &mut Vec<Record>,
 ) -> Elected {
     let mut changes = Changes::new(seen);
-    let partitions = partitions.unwrap_or_else(|| all_that_need(seen.hard, kind));
+    let partitions = partitions.unwrap_or_else(|| all_that_need(seen.replicated, kind));
     let each = partitions.into_iter().map(|(topic, index)| {
         let elected = elect_one(&mut changes, seen, reports, kind, &topic, index);
         (topic, index, elected)
@@ -55,7 +55,7 @@ fn elect_one(
     name: &str,
     partition: PartitionIndex,
 ) -> Result<(), Refusal> {
-    let Some(topic) = seen.hard.topic(name) else {
+    let Some(topic) = seen.replicated.topic(name) else {
         return Err(Refusal::new(RefusalKind::UnknownTopic, format!("No such topic as {name}")));
     };
     let id = TopicPartition { topic: topic.id, partition };
@@ -70,14 +70,14 @@ fn elect_one(
     let election = match kind {
         ElectionKind::Preferred => Election::Preferred,
         ElectionKind::Unclean => {
-            unclean(&reports.comparison(seen.hard, id, before), seen.hard, before)?
+            unclean(&reports.comparison(seen.replicated, id, before), seen.replicated, before)?
         }
     };
     // An operator who asks for an unclean election waits for no replica that is down.
     let awaits_logs = kind == ElectionKind::Preferred;
     let target = Target { awaits_logs, ..Target::of(before, election) };
-    let rules = Rules::of(topic, seen.hard, seen.config);
-    match target.settle(before, &rules, &Candidates::of(seen.hard)) {
+    let rules = Rules::of(topic, seen.replicated, seen.config);
+    match target.settle(before, &rules, &Candidates::of(seen.replicated)) {
         Some(after) if after.leader != before.leader => {
             changes.put(id, after);
             Ok(())

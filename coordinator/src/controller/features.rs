@@ -43,7 +43,7 @@ pub(super) fn require(
 ) -> Result<(), Refusal> {
     match active() {
         Some(Mutant::FormatsUngated) => Ok(()),
-        _ => require_of(seen.hard, what, level),
+        _ => require_of(seen.replicated, what, level),
     }
 }
 
@@ -93,7 +93,7 @@ pub(super) fn update(
     updates.retain(|update| (&*update.name, update.level) != ("kraft.version", 1));
     // The share groups of releases 4.2 and 4.3 are part of a higher level.
     updates.retain(|update| {
-        let is_included = update.level == 1 && seen.hard.feature(SHARE_VERSION) > 1;
+        let is_included = update.level == 1 && seen.replicated.feature(SHARE_VERSION) > 1;
         !(update.name == SHARE_VERSION && update.kind == UpgradeKind::Upgrade && is_included)
     });
     let mut names = BTreeSet::new();
@@ -103,11 +103,12 @@ pub(super) fn update(
             let message = "Each feature must appear at most once.";
             return Err(blame(Refusal::new(RefusalKind::RequestInvalid, message)));
         }
-        check(seen.hard, update).map_err(blame)?;
+        check(seen.replicated, update).map_err(blame)?;
     }
     if !validate_only {
-        let changed =
-            updates.into_iter().filter(|update| seen.hard.feature(&update.name) != update.level);
+        let changed = updates
+            .into_iter()
+            .filter(|update| seen.replicated.feature(&update.name) != update.level);
         records.extend(
             changed.map(|FeatureUpdate { name, level, .. }| Record::FeatureChanged { name, level }),
         );

@@ -22,7 +22,7 @@ pub(super) fn alter(
     wanted: Vec<IsrChange>,
     records: &mut Vec<Record>,
 ) -> Result<AlteredPartitions, Refusal> {
-    brokers::in_session(seen.hard, broker, epoch)?;
+    brokers::in_session(seen.replicated, broker, epoch)?;
     let mut changes = Changes::new(seen);
     let altered = wanted
         .into_iter()
@@ -40,7 +40,7 @@ fn alter_one(
     changes: &mut Changes<'_>,
 ) -> Result<Partition, Refusal> {
     let id = wanted.partition;
-    let Some(topic) = seen.hard.topic_by_id(id.topic) else {
+    let Some(topic) = seen.replicated.topic_by_id(id.topic) else {
         return Err(Refusal::new(
             RefusalKind::UnknownTopicId,
             "This server does not host this topic ID.",
@@ -54,17 +54,17 @@ fn alter_one(
     let mut joining =
         wanted.isr.iter().map(|(one, _)| *one).filter(|one| !before.isr.contains(one));
     if let Some(one) =
-        joining.find(|one| reports.state_of(seen.hard, *one, id) == DirState::Stalled)
+        joining.find(|one| reports.state_of(seen.replicated, *one, id) == DirState::Stalled)
     {
         let message = format!("Broker {one} cannot be in the ISR: its log directory is stalled.");
         return Err(Refusal::new(RefusalKind::IneligibleReplica, message));
     }
-    let rules = Rules::of(topic, seen.hard, seen.config);
+    let rules = Rules::of(topic, seen.replicated, seen.config);
     let target = Target {
         isr: wanted.isr.iter().map(|(member, _)| *member).collect(),
         ..Target::of(before, Election::by(&rules))
     };
-    let settled = target.settle(before, &rules, &Candidates::of(seen.hard));
+    let settled = target.settle(before, &rules, &Candidates::of(seen.replicated));
     // An unchanged ISR gets a new version too. A leader uses this to make sure that an older
     // proposal, whose response was lost, can no longer take effect.
     let renewed = || Partition { epoch: PartitionEpoch(before.epoch.0 + 1), ..before.clone() };
@@ -86,17 +86,17 @@ pub(super) fn renew_leaderships(
     spent: &[(TopicPartition, LeaderEpoch)],
     records: &mut Vec<Record>,
 ) -> Result<(), Refusal> {
-    brokers::in_session(seen.hard, broker, epoch)?;
+    brokers::in_session(seen.replicated, broker, epoch)?;
     let mut changes = Changes::new(seen);
     let others =
-        Candidates { except: Some(broker), except_keeps: true, ..Candidates::of(seen.hard) };
+        Candidates { except: Some(broker), except_keeps: true, ..Candidates::of(seen.replicated) };
     for &(id, leadership) in spent {
-        let Some(topic) = seen.hard.topic_by_id(id.topic) else { continue };
+        let Some(topic) = seen.replicated.topic_by_id(id.topic) else { continue };
         let Some(before) = changes.partition(id) else { continue };
         if before.leader != Some(broker) || before.leader_epoch != leadership {
             continue;
         }
-        let rules = Rules::of(topic, seen.hard, seen.config);
+        let rules = Rules::of(topic, seen.replicated, seen.config);
         let target = Target { spent: true, ..Target::of(before, Election::by(&rules)) };
         if let Some(after) = target.settle(before, &rules, &others) {
             changes.put(id, after);
@@ -119,20 +119,20 @@ pub(super) fn lose(
     are_gone: bool,
     records: &mut Vec<Record>,
 ) -> Result<Vec<TopicPartition>, Refusal> {
-    brokers::in_session(seen.hard, broker, epoch)?;
+    brokers::in_session(seen.replicated, broker, epoch)?;
     let mut changes = Changes::new(seen);
-    let others = Candidates { except: Some(broker), ..Candidates::of(seen.hard) };
+    let others = Candidates { except: Some(broker), ..Candidates::of(seen.replicated) };
     let mut replaced = Vec::new();
     for id in lost {
-        let Some(topic) = seen.hard.topic_by_id(id.topic) else { continue };
+        let Some(topic) = seen.replicated.topic_by_id(id.topic) else { continue };
         let Some(before) = changes.partition(id).filter(|now| now.replicas.contains(&broker))
         else {
             continue;
         };
-        let rules = Rules::of(topic, seen.hard, seen.config);
+        let rules = Rules::of(topic, seen.replicated, seen.config);
         let election = if are_gone { Election::by(&rules) } else { Election::Usual };
         let remedy = match are_gone {
-            true => Remedy::after_loss(seen.hard, broker, before, &rules),
+            true => Remedy::after_loss(seen.replicated, broker, before, &rules),
             false => Remedy::Usual,
         };
         let settle = |spent| {
@@ -214,7 +214,7 @@ fn ineligible(
     member: BrokerId,
     epoch: BrokerEpoch,
 ) -> Option<String> {
-    let Some(known) = seen.hard.broker(member) else {
+    let Some(known) = seen.replicated.broker(member) else {
         return Some("not registered".into());
     };
     if known.stopping.is_some() {

@@ -120,12 +120,12 @@ pub(super) fn alter(
     change: LinkChange,
     records: &mut Vec<Record>,
 ) -> Result<AlteredMirrors, Refusal> {
-    LinkChange::check_enabled(seen.hard)?;
-    let known = seen.hard.links().link(&name);
+    LinkChange::check_enabled(seen.replicated)?;
+    let known = seen.replicated.links().link(&name);
     let link = || known.ok_or_else(|| invalid(format!("There is no link {name}.")));
     let record = match change {
         LinkChange::Create(new) => {
-            check_new(seen.hard, &name, &new)?;
+            check_new(seen.replicated, &name, &new)?;
             LinkRecord::Link { name, link: new }
         }
         LinkChange::Update(new) => {
@@ -134,7 +134,7 @@ pub(super) fn alter(
         }
         LinkChange::Delete => {
             link()?;
-            check_unused(seen.hard, &name)?;
+            check_unused(seen.replicated, &name)?;
             LinkRecord::Deleted(name)
         }
         LinkChange::Mirror(topics) => {
@@ -143,13 +143,16 @@ pub(super) fn alter(
         LinkChange::Move(transitions) => {
             let link = link()?;
             let each = distinct(transitions, |it| &it.topic).map(|(transition, _)| {
-                (transition.topic.clone(), transit(seen.hard, (&name, link), transition, records))
+                (
+                    transition.topic.clone(),
+                    transit(seen.replicated, (&name, link), transition, records),
+                )
             });
             return Ok(each.collect());
         }
         LinkChange::Synced(topics) => {
             let each = distinct(topics, |it| &it.0).map(|((topic, at_ms), _)| {
-                let raised = find(seen.hard, &name, &topic).map(|(topic, mirror)| {
+                let raised = find(seen.replicated, &name, &topic).map(|(topic, mirror)| {
                     let synced_ms = mirror.synced_ms.max(at_ms);
                     records.push(record_of(topic.id, Mirror { synced_ms, ..mirror.clone() }));
                 });
@@ -265,9 +268,9 @@ fn mirror(
 ) -> AlteredMirrors {
     let topics = Vec::from_iter(distinct(topics, |it| &it.name).map(|(topic, _)| topic));
     let (mut results, mut new, mut wider) = (Vec::new(), Vec::new(), Vec::new());
-    let deleted = seen.hard.links().deleted_of(name);
+    let deleted = seen.replicated.links().deleted_of(name);
     for source in &topics {
-        let refusal = match find(seen.hard, name, &source.name) {
+        let refusal = match find(seen.replicated, name, &source.name) {
             _ if is_internal(&source.name) => invalid("Internal topics are not copied."),
             Ok((_, mirror)) if mirror.state.is_writable() => invalid("It is promoted."),
             Ok((_, mirror)) if mirror.source != source.id => {
@@ -388,7 +391,7 @@ fn raise(
         let exhausted =
             || Refusal::new(RefusalKind::LimitReached, "The source's leader epoch is too high.");
         let epoch = above.next_generation().ok_or_else(exhausted)?;
-        if seen.hard.links().read_only(id.topic).is_some()
+        if seen.replicated.links().read_only(id.topic).is_some()
             && let Some(before) = changes.partition(id).filter(|it| it.leader_epoch < epoch)
         {
             changes.put(id, in_epoch(before, epoch));

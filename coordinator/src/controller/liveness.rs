@@ -70,16 +70,16 @@ impl Volatile {
         }
         self.left = Some(seen.at.now);
         if !is_active(Mutant::SessionsNotRenewed) {
-            for broker in seen.hard.brokers().filter(|broker| !broker.fenced) {
+            for broker in seen.replicated.brokers().filter(|broker| !broker.fenced) {
                 self.heard(seen, broker.id, broker.epoch, None, None);
             }
         }
-        self.position = Position::new(seen.hard, seen.at.random[0]);
+        self.position = Position::new(seen.replicated, seen.at.random[0]);
         // The last controller may have ended between two steps.
-        let is_large = seen.hard.partition_count() > seen.config.elections_max;
+        let is_large = seen.replicated.partition_count() > seen.config.elections_max;
         self.sweeps.resume_later(Task::Welcome(None), is_large.then(Cursor::default));
         self.plan_rebalance(seen);
-        if !seen.hard.access().tokens.is_empty() {
+        if !seen.replicated.access().tokens.is_empty() {
             self.plan_token_sweep(seen);
         }
     }
@@ -190,7 +190,7 @@ impl Volatile {
 
     /// The time on which most clocks agree, once all brokers that are active have been heard of.
     pub(super) fn clock(&self, seen: Observed<'_, Controller>) -> Option<Timestamp> {
-        let active = seen.hard.brokers().filter(|broker| broker.is_active());
+        let active = seen.replicated.brokers().filter(|broker| broker.is_active());
         let beats = |broker: &BrokerId| self.sessions.get(broker).is_some_and(|s| s.beat.is_some());
         if !active.map(|broker| broker.id).all(|broker| beats(&broker)) {
             return None;
@@ -199,7 +199,7 @@ impl Volatile {
         let own = seen.config.own_clock.then_some(seen.at.wall);
         let clocks = clocks.map(|clock| clock.now(seen.at.now)).chain(own);
         let is_recent = self.left.is_some_and(|left| seen.at.now.since(left) < AWAY_MAX);
-        let registered = seen.hard.brokers().count() + usize::from(own.is_some());
+        let registered = seen.replicated.brokers().count() + usize::from(own.is_some());
         match engine::mutants::active() {
             Some(Mutant::FurthestClockCounts) => clocks.max(),
             _ => agreed(clocks.collect(), if is_recent { registered } else { 0 }),
@@ -226,7 +226,7 @@ pub(super) fn heartbeat(
     records: &mut Vec<Record>,
 ) -> Result<BrokerHeartbeatReply, Refusal> {
     let Heartbeat { broker: id, epoch, reached, want_shutdown, clock } = heartbeat;
-    let broker = brokers::in_session(seen.hard, id, epoch)?;
+    let broker = brokers::in_session(seen.replicated, id, epoch)?;
     soft.heard(seen, id, epoch, Some(reached), clock);
     let clock = soft.clock(seen);
     let go = BrokerHeartbeatReply { fenced: true, stopping: false, should_shut_down: true, clock };
@@ -262,7 +262,7 @@ pub(super) fn heartbeat(
         None => !stop(seen, soft, &Cursor::default(), broker, records),
         Some(_) if soft.sweeps.has(|task| task.removes(id)) => false,
         // All other brokers know the new leaders.
-        Some(since) => soft.lowest_reached(seen.hard).is_none_or(|lowest| lowest > since),
+        Some(since) => soft.lowest_reached(seen.replicated).is_none_or(|lowest| lowest > since),
     };
     if ready && fence(seen, soft, &Cursor::default(), broker, records) {
         return Ok(go);
@@ -283,7 +283,7 @@ pub(super) fn stop(
     let rest = changes.leave(from, broker.id, true);
     let moved = changes.iter().any(|(id, after)| {
         let before =
-            seen.hard.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
+            seen.replicated.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
         before.is_some_and(|before| before.leader == Some(broker.id))
             && after.leader != Some(broker.id)
     });
@@ -353,7 +353,7 @@ pub(super) fn expire(
     if let Some((id, epoch)) = soft.dead.pop_first() {
         // Each closed connection brings a notice, also while the steps are being taken.
         let has_begun = soft.sweeps.has(|task| matches!(task, Task::Fence(one) if *one == id));
-        let broker = seen.hard.broker(id).filter(|it| it.epoch == epoch && !it.fenced);
+        let broker = seen.replicated.broker(id).filter(|it| it.epoch == epoch && !it.fenced);
         if let Some(broker) = broker.filter(|_| !has_begun) {
             tracing::info!(broker = %id, %epoch, "fencing a broker whose process has ended");
             soft.ended(seen, id);
@@ -369,7 +369,7 @@ pub(super) fn expire(
     }
     let mut was_due = false;
     if soft.next_token_sweep.take_if(|due| now >= *due).is_some()
-        && !seen.hard.access().tokens.is_empty()
+        && !seen.replicated.access().tokens.is_empty()
     {
         access::sweep(seen, records);
         soft.plan_token_sweep(seen);
@@ -400,7 +400,8 @@ fn end_session(
     let first = soft.sessions.iter().min_by_key(|(_, session)| session.heard);
     let Some((&id, &Session { epoch, .. })) = first else { return };
     soft.ended(seen, id);
-    let broker = seen.hard.broker(id).filter(|broker| broker.epoch == epoch && !broker.fenced);
+    let broker =
+        seen.replicated.broker(id).filter(|broker| broker.epoch == epoch && !broker.fenced);
     if let Some(broker) = broker {
         tracing::info!(broker = %id, %epoch, "fencing a broker that was silent for too long");
         fence(seen, soft, &Cursor::default(), broker, records);
@@ -416,12 +417,14 @@ pub(super) fn rebalance(
 ) {
     let mut changes = Changes::new(seen);
     let concerns = |it: &Partition| it.leader.is_some() && !it.has_preferred_leader();
-    let rest = changes.sweep(from, &Candidates::of(seen.hard), concerns, |_, id, before, _| {
-        let is_healthy =
-            |one: &BrokerId| soft.reports.state_of(seen.hard, *one, id) == DirState::Healthy;
-        let target = || Target::of(before, Election::Preferred);
-        before.replicas.first().is_some_and(is_healthy).then(target)
-    });
+    let rest =
+        changes.sweep(from, &Candidates::of(seen.replicated), concerns, |_, id, before, _| {
+            let is_healthy = |one: &BrokerId| {
+                soft.reports.state_of(seen.replicated, *one, id) == DirState::Healthy
+            };
+            let target = || Target::of(before, Election::Preferred);
+            before.replicas.first().is_some_and(is_healthy).then(target)
+        });
     changes.record(records);
     soft.sweeps.resume_later(Task::Rebalance, rest);
 }

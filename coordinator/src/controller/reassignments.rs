@@ -42,7 +42,7 @@ fn alter_one(
     keep_factor: bool,
 ) -> Result<(), Refusal> {
     let (name, partition) = (&wanted.topic, wanted.partition);
-    let Some(topic) = seen.hard.topic(name) else {
+    let Some(topic) = seen.replicated.topic(name) else {
         let message = format!("Unable to find a topic named {name}.");
         return Err(Refusal::new(RefusalKind::UnknownTopic, message));
     };
@@ -60,11 +60,11 @@ fn alter_one(
         let message = format!("{name}:{partition} has changed too often to be reassigned.");
         return Err(Refusal::new(RefusalKind::LimitReached, message));
     }
-    let rules = Rules::of(topic, seen.hard, seen.config);
+    let rules = Rules::of(topic, seen.replicated, seen.config);
     let target = Target::of(before, Election::by(&rules));
     let target = match &wanted.replicas {
         Some(replicas) => {
-            check_assignment(seen.hard, replicas, None)?;
+            check_assignment(seen.replicated, replicas, None)?;
             if keep_factor {
                 check_factor(before, replicas)?;
             }
@@ -77,10 +77,11 @@ fn alter_one(
         }
         None => back(seen, target, before, &rules, name, partition)?,
     };
-    if let Some(after) = target.settle(before, &rules, &Candidates::of(seen.hard)) {
+    if let Some(after) = target.settle(before, &rules, &Candidates::of(seen.replicated)) {
         // The brokers that are down may have lost their disks, and any copy may be the last one.
         // An operator who unregisters a broker has given up its copies.
-        let mut registered = before.replicas.iter().filter(|one| seen.hard.broker(**one).is_some());
+        let mut registered =
+            before.replicas.iter().filter(|one| seen.replicated.broker(**one).is_some());
         let deleted = registered.find(|one| !after.replicas.contains(one));
         if let (Some(deleted), None) = (deleted, after.leader)
             && !is_active(Mutant::CopyDeletedOffline)
@@ -142,7 +143,7 @@ fn back(
     let holders = || before.isr.iter().chain(&*before.elr);
     // A broker that is down may have lost its disk, so it does not justify deleting a whole copy.
     let counts = |one: &BrokerId| {
-        holders().all(stays) || seen.hard.broker(*one).is_some_and(|it| !it.fenced)
+        holders().all(stays) || seen.replicated.broker(*one).is_some_and(|it| !it.fenced)
     };
     let holds = holders().any(|one| stays(one) && counts(one));
     if !holds && (!rules.unclean_election || replicas.is_empty()) {

@@ -61,10 +61,10 @@ pub(super) fn check(
     soft: &Volatile,
     registration: &Registration,
 ) -> Result<(), Refusal> {
-    let waits = place(seen.hard, registration) != Place::Same
+    let waits = place(seen.replicated, registration) != Place::Same
         && seen.config.session_timeout.is_some()
         && !is_active(HealingMutant::JoinsInheritedBrokers);
-    let mut others = others_unfenced(seen.hard, registration);
+    let mut others = others_unfenced(seen.replicated, registration);
     let Some(unheard) = others.find(|it| waits && !soft.has_heartbeat(it)) else { return Ok(()) };
     let message = format!(
         "This broker is new to its address or directory, and waits until broker {} has sent a \
@@ -80,7 +80,7 @@ pub(super) fn begin_session(
     registration: &Registration,
     records: &mut Vec<Record>,
 ) -> BrokerEpoch {
-    let (cluster, next) = (seen.hard, seen.hard.last_broker_epoch().0 + 1);
+    let (cluster, next) = (seen.replicated, seen.replicated.last_broker_epoch().0 + 1);
     let is_elsewhere = others_unfenced(cluster, registration).next().is_none()
         && match place(cluster, registration) {
             Place::Same => false,

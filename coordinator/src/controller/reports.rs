@@ -138,7 +138,7 @@ impl Reports {
         broker: BrokerId,
         changes: &mut Changes<'_>,
     ) -> Option<Cursor> {
-        let cluster = seen.hard;
+        let cluster = seen.replicated;
         let own = self.of(cluster, broker)?;
         let successor = |id: TopicPartition, before: &Partition| {
             let able = before.isr.iter().filter(|other| **other != broker).filter_map(|&other| {
@@ -175,7 +175,7 @@ impl Reports {
         broker: BrokerId,
         changes: &mut Changes<'_>,
     ) {
-        let cluster = seen.hard;
+        let cluster = seen.replicated;
         for &id in self.of(cluster, broker).iter().flat_map(|own| own.report.logs.keys()) {
             // The next heartbeat names the others again.
             if changes.count() >= seen.config.request_partitions_max {

@@ -85,13 +85,13 @@ pub(super) fn alter(
     change: TierChange,
     records: &mut Vec<Record>,
 ) -> Result<(), Refusal> {
-    TierChange::check_enabled(seen.hard)?;
+    TierChange::check_enabled(seen.replicated)?;
     let is_unfenced = is_active(TierMutant::CommitsUnfenced);
     let stale =
         || Refusal::new(RefusalKind::InvalidUpdateVersion, "The tier has changed meanwhile.");
     let record = match change {
         TierChange::Commit { id, leader_epoch, previous, tier } => {
-            let before = entry(seen.hard, id, (!is_unfenced).then_some(leader_epoch))?;
+            let before = entry(seen.replicated, id, (!is_unfenced).then_some(leader_epoch))?;
             let follows = before.is_none_or(|it| it.version < tier.version && it.end <= tier.end);
             if (before.map(|it| it.version) != previous || !follows) && !is_unfenced {
                 return Err(stale());
@@ -100,14 +100,14 @@ pub(super) fn alter(
             TierRecord::Set { id, tier: Arc::new(Tier { start, ..Arc::unwrap_or_clone(tier) }) }
         }
         TierChange::Delete { id, leader_epoch, to } => {
-            let before = entry(seen.hard, id, Some(leader_epoch))?.ok_or_else(stale)?;
+            let before = entry(seen.replicated, id, Some(leader_epoch))?.ok_or_else(stale)?;
             if to <= before.start {
                 return Ok(());
             }
             TierRecord::Set { id, tier: Arc::new(Tier { start: to, ..before.clone() }) }
         }
         TierChange::Purged { topic, below } => {
-            if !seen.hard.tiers().purges().any(|purge| purge == (topic, below)) {
+            if !seen.replicated.tiers().purges().any(|purge| purge == (topic, below)) {
                 return Ok(());
             }
             TierRecord::Purge { topic, below: None }

@@ -49,7 +49,7 @@ impl<'a> Taking<'a> {
 
     /// Whether `topics` more with `partitions` more fit under the limits. If so, they count as tried.
     fn check(&mut self, topics: usize, partitions: usize) -> Result<(), Refusal> {
-        let (cluster, config) = (self.seen.hard, self.seen.config);
+        let (cluster, config) = (self.seen.replicated, self.seen.config);
         let limit = |what: &str, max: usize| {
             let message = format!("This would exceed the limit of {max} {what}.");
             Err(Refusal::new(RefusalKind::LimitReached, message))
@@ -137,7 +137,7 @@ fn create_one(
     }
     check_topic_name(&new.name)
         .map_err(|message| Refusal::new(RefusalKind::TopicNameInvalid, message))?;
-    if seen.hard.topic(&new.name).is_some() {
+    if seen.replicated.topic(&new.name).is_some() {
         let message = format!("Topic '{}' already exists.", new.name);
         return Err(Refusal::new(RefusalKind::TopicExists, message));
     }
@@ -149,7 +149,7 @@ fn create_one(
     }
     // No broker creates Kafka's topic of share groups, so a client must not get the reserve for it.
     taking.is_internal = is_internal(&new.name) && new.name != "__share_group_state";
-    let with_existing = seen.hard.colliding(&new.name).map(|name| &**name);
+    let with_existing = seen.replicated.colliding(&new.name).map(|name| &**name);
     let with_new = || unified.as_ref().and_then(|unified| taking.unified.get(unified));
     if let Some(other) = with_existing.or_else(|| with_new().map(String::as_str)) {
         let message = format!("Topic '{}' collides with existing topic: {other}", new.name);
@@ -157,19 +157,19 @@ fn create_one(
     }
     taking.settings.check(new.overrides.iter().filter_map(|(_, value)| value.as_ref()))?;
     let overrides = configs::of_new_topic(seen, &new.overrides)?;
-    super::tiers::check_settings(seen.hard, &new.name, &Overrides::new(), &overrides)?;
+    super::tiers::check_settings(seen.replicated, &new.name, &Overrides::new(), &overrides)?;
     let mut placed = place_new(taking, &new, *position)?;
     if !taking.is_internal {
         taking.settings.take("", &Overrides::new(), &overrides)?;
     }
     taking.take(1, &placed);
-    let id = new_topic_id(seen.hard, position.rotation(), random);
-    position.advance(seen.hard, placed.len());
+    let id = new_topic_id(seen.replicated, position.rotation(), random);
+    position.advance(seen.replicated, placed.len());
     if let Some(unified) = unified {
         taking.unified.insert(unified, new.name.clone());
     }
     let topic = Topic { id, name: new.name.into(), partitions: Default::default(), overrides };
-    let rules = Rules::of(&topic, seen.hard, seen.config);
+    let rules = Rules::of(&topic, seen.replicated, seen.config);
     placement::add_eligible(&mut placed, &rules);
     Ok(Arc::new(Topic { partitions: placed.into(), ..topic }))
 }
@@ -206,7 +206,7 @@ fn place_new(
             "Number of partitions was set to an invalid non-positive value.",
         ));
     }
-    let defaults = Defaults::of(seen.hard, seen.config);
+    let defaults = Defaults::of(seen.replicated, seen.config);
     let partitions = if new.partitions == -1 { defaults.partitions() } else { new.partitions };
     let replication_factor = match new.replication_factor {
         -1 => defaults.replicas(),
@@ -216,7 +216,7 @@ fn place_new(
     taking.check(1, partitions)?;
     let placed = place(seen, partitions, replication_factor, position);
     placed.map_err(|mut refusal| {
-        let lacks_brokers = replication_factor > seen.hard.broker_count() as i16;
+        let lacks_brokers = replication_factor > seen.replicated.broker_count() as i16;
         if new.replication_factor == -1 && lacks_brokers {
             refusal.message += " Start the other brokers. In a cluster that has no more, name \
                 the topic's replicas, or lower default.replication.factor.";
@@ -233,13 +233,13 @@ fn place(
     replication_factor: i16,
     position: Position,
 ) -> Result<Vec<Partition>, Refusal> {
-    let registered = seen.hard.broker_count();
+    let registered = seen.replicated.broker_count();
     let lacking = usize::try_from(replication_factor).unwrap_or(0).saturating_sub(registered);
-    let starting = Defaults::of(seen.hard, seen.config).starting_brokers();
+    let starting = Defaults::of(seen.replicated, seen.config).starting_brokers();
     let Some(late) = starting.get(..lacking).filter(|late| !late.is_empty()) else {
-        return placement::place(seen.hard, partitions, replication_factor, position);
+        return placement::place(seen.replicated, partitions, replication_factor, position);
     };
-    let mut placed = placement::place(seen.hard, partitions, registered as i16, position)?;
+    let mut placed = placement::place(seen.replicated, partitions, registered as i16, position)?;
     for partition in &mut placed {
         partition.replicas = [&partition.replicas, late].concat().into();
     }
@@ -268,9 +268,9 @@ fn place_as_asked(taking: &mut Taking<'_>, new: &NewTopic) -> Result<Vec<Partiti
                 format!("Found multiple manual partition assignments for partition {index}");
             return Err(Refusal::new(RefusalKind::AssignmentInvalid, message));
         }
-        check_assignment(taking.seen.hard, &assignment.replicas, width)?;
+        check_assignment(taking.seen.replicated, &assignment.replicas, width)?;
         width = Some(assignment.replicas.len());
-        by_index.insert(index, as_assigned(taking.seen.hard, index, &assignment.replicas)?);
+        by_index.insert(index, as_assigned(taking.seen.replicated, index, &assignment.replicas)?);
     }
     if !by_index.keys().copied().eq((0..).map(PartitionIndex).take(by_index.len())) {
         return Err(Refusal::new(
@@ -343,7 +343,8 @@ pub(super) fn widen(
             if duplicate {
                 return (name, Err(duplicate_name()));
             }
-            if let Some(refusal) = links::refuse_partitions(seen.hard, &name).filter(|_| !for_link)
+            if let Some(refusal) =
+                links::refuse_partitions(seen.replicated, &name).filter(|_| !for_link)
             {
                 return (name, Err(refusal));
             }
@@ -358,7 +359,7 @@ pub(super) fn widen(
 }
 
 fn widen_one(taking: &mut Taking<'_>, wanted: &MorePartitions) -> Result<Record, Refusal> {
-    let cluster = taking.seen.hard;
+    let cluster = taking.seen.replicated;
     let topic = cluster.topic(&wanted.name).ok_or_else(unknown_topic)?;
     if is_internal(&topic.name) {
         let message = format!(
@@ -426,8 +427,8 @@ pub(super) fn delete(
     records: &mut Vec<Record>,
 ) -> Vec<Deletion> {
     let find = |topic: &TopicRef| match (&topic.name, topic.id) {
-        (None, Some(id)) => seen.hard.topic_by_id(id),
-        (Some(name), None) => seen.hard.topic(name),
+        (None, Some(id)) => seen.replicated.topic_by_id(id),
+        (Some(name), None) => seen.replicated.topic(name),
         _ => None,
     };
     let topics: Vec<(TopicRef, bool)> = distinct(topics, |topic| topic).collect();
@@ -435,9 +436,9 @@ pub(super) fn delete(
     for found in topics.iter().filter_map(|(topic, _)| find(topic)) {
         *mentions.entry(found.id).or_default() += 1;
     }
-    let mut deletions = seen.hard.deleted_topic_count();
+    let mut deletions = seen.replicated.deleted_topic_count();
     let lacking = (deletions + mentions.len()).saturating_sub(seen.config.deleted_topics_max);
-    deletions -= forget_deleted(seen.hard, lacking, records);
+    deletions -= forget_deleted(seen.replicated, lacking, records);
     topics
         .into_iter()
         .map(|(topic, duplicate)| {
@@ -448,7 +449,7 @@ pub(super) fn delete(
             if let Some(deleted) = deleted {
                 deletions += 1;
                 records.push(Record::TopicDeleted { topic: deleted.id });
-                records.extend(super::links::after_deletion(seen.hard, deleted));
+                records.extend(super::links::after_deletion(seen.replicated, deleted));
             }
             // A refusal reveals no more than the caller sent.
             Deletion {

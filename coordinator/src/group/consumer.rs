@@ -11,7 +11,7 @@
 //! partitions outside its target. It receives its new partitions as soon as other members release
 //! them ([`reconcile`]). A member that sends an old epoch is fenced.
 //!
-//! A [`ConsumerGroup`] is hard state: only [`ConsumerGroup::apply`] changes it. Decisions are
+//! A [`ConsumerGroup`] is replicated state: only [`ConsumerGroup::apply`] changes it. Decisions are
 //! functions of it ([`heartbeat`], [`classic`] for members of the old protocol, [`expiry`]), which
 //! answer and append records; [`soft::Volatile`] is what may be forgotten. They look at topics through
 //! [`topics::Topics`], and are called by the machine of groups.

@@ -26,10 +26,10 @@ const TOPICS_PAUSE: Duration = Duration::from_secs(1);
 
 /// The consumer group of this name.
 pub(super) fn find<'a>(
-    hard: &'a Replicated,
+    replicated: &'a Replicated,
     name: &str,
 ) -> Option<(&'a Arc<str>, &'a ConsumerGroup)> {
-    match hard.groups.find(name)? {
+    match replicated.groups.find(name)? {
         (name, Group::Consumer(group)) => Some((name, group)),
         (_, Group::Classic(_)) => None,
     }
@@ -52,7 +52,7 @@ pub(super) fn patterns(
     seen: Observed<'_, Groups>,
     soft: &Volatile,
 ) -> Vec<(String, Vec<Arc<str>>)> {
-    let groups = soft.patterns.keys().filter_map(|name| find(seen.hard, name));
+    let groups = soft.patterns.keys().filter_map(|name| find(seen.replicated, name));
     groups
         .map(|(name, it)| (name.to_string(), it.pattern_texts().map(Arc::from).collect()))
         .collect()
@@ -107,7 +107,7 @@ impl Volatile {
     /// Applies their own settings to groups that were loaded before those settings were known.
     fn take_up_times(&mut self, seen: Observed<'_, Groups>) {
         for (name, mut life) in std::mem::take(&mut self.consumers) {
-            if let Some((_, group)) = find(seen.hard, &name) {
+            if let Some((_, group)) = find(seen.replicated, &name) {
                 let times = inputs(seen, &self.sight(&name), &name).times;
                 life.take_up_times(group, &times, seen.at.now);
             }
@@ -182,7 +182,7 @@ pub(super) fn on_alarm(
     name: &Arc<str>,
     out: &mut Outcome<Groups>,
 ) {
-    let Some((name, group)) = find(seen.hard, name) else { return };
+    let Some((name, group)) = find(seen.replicated, name) else { return };
     let Some(mut life) = soft.consumers.remove(name) else { return };
     let (sight, mut effects) = (soft.sight(name), Effects::default());
     let before = (sight.topics.version() == UNKNOWN).then(|| life.clone());
@@ -208,7 +208,7 @@ pub(super) fn decide_heartbeat(
     let ConsumerHeartbeat { group: name, beat, topics } = asked;
     soft.see(seen, topics);
     let (epoch, records) = (beat.epoch, out.records.len());
-    let answer = match seen.hard.groups.find(&name) {
+    let answer = match seen.replicated.groups.find(&name) {
         Some((name, Group::Consumer(group))) => stay(seen, soft, name, group, beat, out),
         Some((name, Group::Classic(value))) => match soft.live.get(name) {
             Some(live) if live.phase() != Phase::Empty => upgrade(seen, soft, name, beat, out),
@@ -218,7 +218,7 @@ pub(super) fn decide_heartbeat(
     };
     soft.topics.forget_brought();
     if let Some((name, _)) =
-        super::streams::find(seen.hard, &name).filter(|_| out.records.len() > records)
+        super::streams::find(seen.replicated, &name).filter(|_| out.records.len() > records)
     {
         out.records.splice(records..records, super::streams::StreamsGroup::tombstones(name));
     }
@@ -431,7 +431,7 @@ pub(super) fn describe(
     seen: Observed<'_, Groups>,
     name: String,
 ) -> (String, Result<consumer::describe::Described, GroupFault>) {
-    let described = check_name(&name).and_then(|()| match seen.hard.groups.get(&name) {
+    let described = check_name(&name).and_then(|()| match seen.replicated.groups.get(&name) {
         Some(Group::Consumer(group)) => {
             group.describe(&seen.config.consumer).ok_or(GroupFault::AnswerFull)
         }

@@ -15,15 +15,15 @@ use crate::machine::{Observed, Outcome};
 const DEAD: &str = "Dead";
 
 /// Describes a classic group. A group of another type counts as missing here.
-pub(super) fn describe(hard: &Replicated, soft: &Volatile, name: String) -> Described {
-    let found = hard.groups.get(&name);
+pub(super) fn describe(replicated: &Replicated, soft: &Volatile, name: String) -> Described {
+    let found = replicated.groups.get(&name);
     let is_classic = |group: &Group<'_>| {
-        matches!(group, Group::Classic(_)) && streams::find(hard, &name).is_none()
+        matches!(group, Group::Classic(_)) && streams::find(replicated, &name).is_none()
     };
     let Some(group) = found.filter(is_classic) else {
         let fault = match found {
             Some(_) => Some(GroupFault::OtherType),
-            None if hard.shares.contains_key(&*name) => Some(GroupFault::OtherType),
+            None if replicated.shares.contains_key(&*name) => Some(GroupFault::OtherType),
             None => Some(GroupFault::GroupIdNotFound),
         };
         return Described { fault, ..refused(name, GroupFault::GroupIdNotFound) };
@@ -68,12 +68,12 @@ fn standing<'a>(group: Group<'a>, live: Option<&'a Live>) -> (&'static str, &'a 
 }
 
 /// The groups that are in one of the states and of one of the types.
-pub(super) fn list(hard: &Replicated, soft: &Volatile, asked: &List) -> Vec<Listed> {
+pub(super) fn list(replicated: &Replicated, soft: &Volatile, asked: &List) -> Vec<Listed> {
     let among = |names: &[String], name: &str| {
         names.is_empty() || names.iter().any(|one| one.eq_ignore_ascii_case(name))
     };
-    let listed = hard.groups.iter().filter_map(|(name, group)| {
-        let ((state, protocol_type), group_type) = match streams::find(hard, name) {
+    let listed = replicated.groups.iter().filter_map(|(name, group)| {
+        let ((state, protocol_type), group_type) = match streams::find(replicated, name) {
             Some((_, it)) => {
                 ((it.state_name(soft.streams.get(name)), streams::TYPE_NAME), streams::TYPE_NAME)
             }
@@ -88,7 +88,7 @@ pub(super) fn list(hard: &Replicated, soft: &Volatile, asked: &List) -> Vec<List
     });
     let is_wanted =
         |state: &str, kind: &str| among(&asked.states, state) && among(&asked.types, kind);
-    listed.chain(share::list(hard, is_wanted)).collect()
+    listed.chain(share::list(replicated, is_wanted)).collect()
 }
 
 /// Deletes an empty group and its offsets. If that takes more than `room` bytes of records, deletes
@@ -100,23 +100,27 @@ pub(super) fn delete(
     out: &mut Outcome<Groups>,
     room: &mut usize,
 ) -> Result<(), GroupFault> {
-    let hard = seen.hard;
-    let Some(group) = hard.groups.get(name) else { return share::delete(seen, name, out, room) };
+    let replicated = seen.replicated;
+    let Some(group) = replicated.groups.get(name) else {
+        return share::delete(seen, name, out, room);
+    };
     let is_used = match group {
         Group::Classic(_) => soft.live.get(name).is_some_and(|live| live.phase() != Phase::Empty),
         Group::Consumer(group) => group.members().len() > 0,
     };
-    let of_streams = hard.streams.get_key_value(name);
+    let of_streams = replicated.streams.get_key_value(name);
     if is_used || of_streams.is_some_and(|(_, it)| !it.members.is_empty()) {
         return Err(GroupFault::NonEmptyGroup);
     }
     // A client that was given an id and has not come yet has to ask anew.
     soft.dissolve(seen, name, out);
     let records = &mut out.records;
-    let committed = hard.offsets.of_group(name).map(|(topic, partition, _)| (&**topic, partition));
+    let committed =
+        replicated.offsets.of_group(name).map(|(topic, partition, _)| (&**topic, partition));
     // Pending offsets of open transactions are deleted too.
-    let offset = hard.offsets.lookup(name);
-    let pending = hard.pending.of_group(name).filter(|&(topic, at)| offset(topic, at).is_none());
+    let offset = replicated.offsets.lookup(name);
+    let pending =
+        replicated.pending.of_group(name).filter(|&(topic, at)| offset(topic, at).is_none());
     for (topic, partition) in committed.chain(pending) {
         let bytes = name.len() + topic.len() + TOMBSTONE_BYTES;
         *room = room.checked_sub(bytes).ok_or(GroupFault::AnswerFull)?;

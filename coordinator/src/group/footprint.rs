@@ -53,11 +53,11 @@ fn name_per_member(name: &str) -> usize {
 
 impl Footprint for Groups {
     fn sizes<'s>(
-        hard: &'s Replicated,
+        replicated: &'s Replicated,
         soft: &'s Volatile,
         from: Bound<&'s str>,
     ) -> impl Iterator<Item = (&'s str, usize)> {
-        let stored = hard.groups.iter_from(from).map(|(name, group)| {
+        let stored = replicated.groups.iter_from(from).map(|(name, group)| {
             let each = name_per_member(name);
             let own = match group {
                 Group::Classic(value) => value
@@ -71,13 +71,14 @@ impl Footprint for Groups {
                         + group.patterns().names * NAME_BYTES
                 }
             };
-            let (count, strings) = hard.offsets.size_of(name);
+            let (count, strings) = replicated.offsets.size_of(name);
             let offsets = count * (OFFSET_BYTES + name_per_offset(name)) + strings;
-            let streams = hard.streams.get(name).map_or(0, |it| it.bytes(soft.streams.get(name)));
+            let streams =
+                replicated.streams.get(name).map_or(0, |it| it.bytes(soft.streams.get(name)));
             (&**name, listed(name) + own + streams + offsets)
         });
-        let pending = hard.pending.sizes(from);
-        let shares = hard.shares.range::<str, _>((from, Bound::Unbounded));
+        let pending = replicated.pending.sizes(from);
+        let shares = replicated.shares.range::<str, _>((from, Bound::Unbounded));
         let mut shares = shares.map(|(name, group)| (&**name, group.bytes(name))).peekable();
         // All are in order, and a group may be in more than one.
         let (mut stored, mut pending) = (stored.peekable(), pending.peekable());
@@ -90,37 +91,39 @@ impl Footprint for Groups {
         })
     }
 
-    fn growth(hard: &Replicated, soft: &Volatile, request: &Request) -> usize {
-        let new = |name: &str| if hard.groups.contains(name) { 0 } else { listed(name) };
+    fn growth(replicated: &Replicated, soft: &Volatile, request: &Request) -> usize {
+        let new = |name: &str| if replicated.groups.contains(name) { 0 } else { listed(name) };
         match request {
-            Request::Share(it) => it.growth(hard),
-            Request::Streams(it) => it.growth(hard, soft),
+            Request::Share(it) => it.growth(replicated),
+            Request::Streams(it) => it.growth(replicated, soft),
             Request::Join(it) => {
-                let has_trees = consumers::find(hard, &it.group).is_some()
+                let has_trees = consumers::find(replicated, &it.group).is_some()
                     || soft.live.get(&*it.group).is_some_and(has_members);
                 new(&it.group)
                     + if has_trees { 0 } else { CLASSIC_GROUP_BYTES }
-                    + join(hard, soft, it)
+                    + join(replicated, soft, it)
             }
             Request::ConsumerHeartbeat(it) if it.beat.epoch >= 0 => {
                 let converts = soft.live.get(&*it.group).filter(|_| it.beat.epoch == JOIN_EPOCH);
                 let topics = &*it.topics.at_least(&soft.topics);
                 let classic = converts.map_or(0, |live| conversion(live, topics));
-                let own = consumers::find(hard, &it.group).map_or(CONSUMER_GROUP_BYTES, |_| 0);
-                new(&it.group) + own + classic + heartbeat(hard, soft, it, topics)
+                let own =
+                    consumers::find(replicated, &it.group).map_or(CONSUMER_GROUP_BYTES, |_| 0);
+                new(&it.group) + own + classic + heartbeat(replicated, soft, it, topics)
             }
-            Request::CommitOffsets(it) => new(&it.group) + commit(hard, it),
+            Request::CommitOffsets(it) => new(&it.group) + commit(replicated, it),
             Request::Sync(it) => it.assignments.iter().map(|(_, one)| assignment(one)).sum(),
             _ => 0,
         }
     }
 
-    fn postpone_growth(hard: &Replicated, request: &mut Request) -> bool {
+    fn postpone_growth(replicated: &Replicated, request: &mut Request) -> bool {
         match request {
-            Request::ConsumerHeartbeat(it) => consumers::find(hard, &it.group)
+            Request::ConsumerHeartbeat(it) => consumers::find(replicated, &it.group)
                 .is_some_and(|(_, group)| it.topics.postpone(it.beat.postponable(group))),
             Request::Join(it) => {
-                consumers::find(hard, &it.group).is_some() && it.topics.postpone(Postponed::Matches)
+                consumers::find(replicated, &it.group).is_some()
+                    && it.topics.postpone(Postponed::Matches)
             }
             _ => false,
         }
@@ -265,9 +268,9 @@ fn due(
     new.sum::<usize>() + partitions * ASSIGNED_BYTES
 }
 
-fn join(hard: &Replicated, soft: &Volatile, join: &Join) -> usize {
+fn join(replicated: &Replicated, soft: &Volatile, join: &Join) -> usize {
     let live = soft.live.get(&*join.group);
-    let consumers = consumers::find(hard, &join.group).map(|(_, group)| group);
+    let consumers = consumers::find(replicated, &join.group).map(|(_, group)| group);
     // A static member that has restarted comes without an id, and takes its own place.
     let instance = join.instance.as_deref().filter(|_| join.member.is_empty());
     let own_id = instance.and_then(|instance| match consumers {
@@ -320,13 +323,13 @@ fn join(hard: &Replicated, soft: &Volatile, join: &Join) -> usize {
 }
 
 fn heartbeat(
-    hard: &Replicated,
+    replicated: &Replicated,
     soft: &Volatile,
     ConsumerHeartbeat { group, beat, .. }: &ConsumerHeartbeat,
     topics: &dyn Topics,
 ) -> usize {
     let (life, each) = (soft.consumers.get(&**group), name_per_member(group));
-    let group = consumers::find(hard, group).map(|(_, group)| group);
+    let group = consumers::find(replicated, group).map(|(_, group)| group);
     let due = group.zip(life).map_or(0, |(group, life)| due(soft, group, life, topics));
     let member = group.and_then(|group| group.member(&beat.member));
     let strings = [beat.client_id.len(), len(&beat.instance), len(&beat.rack)];
@@ -362,9 +365,9 @@ fn heartbeat(
         + wanted.map(assigned).sum::<usize>() * ASSIGNED_BYTES
 }
 
-fn commit(hard: &Replicated, commit: &CommitOffsets) -> usize {
+fn commit(replicated: &Replicated, commit: &CommitOffsets) -> usize {
     let is_pending = commit.transactional;
-    let committed = hard.offsets.lookup(&commit.group);
+    let committed = replicated.offsets.lookup(&commit.group);
     let mut bytes = if is_pending { pending::producer_bytes(&commit.group) } else { 0 };
     for (topic, all) in &commit.topics {
         let mut name = topic_bytes(topic);

@@ -197,8 +197,8 @@ impl Request {
     }
 
     /// The estimated bytes that it would add. A save adds none: its refusal would stop all deliveries.
-    pub(super) fn growth(&self, hard: &Replicated) -> usize {
-        let group = hard.shares.get(&*self.group);
+    pub(super) fn growth(&self, replicated: &Replicated) -> usize {
+        let group = replicated.shares.get(&*self.group);
         let new = group.map_or(GROUP_BYTES + LISTED_WEIGHT * self.group.len(), |_| 0);
         let is_new = |topic: &TopicId| group.is_none_or(|it| !it.topics.contains_key(topic));
         match &self.action {
@@ -233,7 +233,7 @@ struct Decision<'a> {
 
 impl<'a> Decision<'a> {
     fn new(seen: Observed<'a, Groups>, name: &str, out: &'a mut Outcome<Groups>) -> Decision<'a> {
-        let found = seen.hard.shares.get_key_value(name);
+        let found = seen.replicated.shares.get_key_value(name);
         let name = found.map_or_else(|| name.into(), |(name, _)| name.clone());
         Decision { seen, name, group: found.map(|(_, group)| group), out }
     }
@@ -249,7 +249,7 @@ impl<'a> Decision<'a> {
     }
 
     fn check_type(&self) -> Result<(), Fault> {
-        let Replicated { groups, pending, .. } = self.seen.hard;
+        let Replicated { groups, pending, .. } = self.seen.replicated;
         let is_taken = self.group.is_none()
             && (groups.contains(&self.name) || pending.of_group(&self.name).next().is_some());
         if is_taken { Err(Fault::OtherType) } else { Ok(()) }
@@ -300,11 +300,11 @@ pub(super) fn decide(
 
 /// The refusal of a request that would create a group of another type under the name of a share group.
 pub(super) fn name_conflict(
-    hard: &Replicated,
+    replicated: &Replicated,
     request: &request::Request,
 ) -> Option<request::Reply> {
     use request::{Reply, Request};
-    let is_share = |name: &str| hard.shares.contains_key(name);
+    let is_share = |name: &str| replicated.shares.contains_key(name);
     match request {
         Request::Join(join) if is_share(&join.group) => Some(Reply::Joined(Joined {
             member: join.member.clone(),
@@ -322,10 +322,11 @@ pub(super) fn name_conflict(
 
 /// The share groups whose state and type are wanted.
 pub(super) fn list(
-    hard: &Replicated,
+    replicated: &Replicated,
     is_wanted: impl Fn(&str, &str) -> bool,
 ) -> impl Iterator<Item = Listed> {
-    let wanted = hard.shares.iter().filter(move |(_, it)| is_wanted(it.state_name(), TYPE_NAME));
+    let wanted =
+        replicated.shares.iter().filter(move |(_, it)| is_wanted(it.state_name(), TYPE_NAME));
     wanted.map(|(name, group)| Listed {
         group: name.to_string(),
         protocol_type: TYPE_NAME.into(),

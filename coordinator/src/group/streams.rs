@@ -257,9 +257,9 @@ impl Request {
     }
 
     /// The estimated bytes that it would add.
-    pub(super) fn growth(&self, hard: &Replicated, soft: &Volatile) -> usize {
+    pub(super) fn growth(&self, replicated: &Replicated, soft: &Volatile) -> usize {
         let Some(beat) = self.heartbeat.as_ref().filter(|it| it.epoch >= 0) else { return 0 };
-        let group = find(hard, &self.group).map(|it| it.1);
+        let group = find(replicated, &self.group).map(|it| it.1);
         let known = group.and_then(|it| it.members.get(&*beat.member));
         let own = known.map_or(MEMBER_BYTES + beat.member.len(), |_| 0)
             + beat.member_after(known).bytes().saturating_sub(known.map_or(0, Member::bytes));
@@ -277,11 +277,11 @@ impl Request {
 
 /// The streams group of this name. A release without streams groups may have given the name to another type.
 pub(super) fn find<'a>(
-    hard: &'a Replicated,
+    replicated: &'a Replicated,
     name: &str,
 ) -> Option<(&'a Arc<str>, &'a StreamsGroup)> {
-    let found = hard.streams.get_key_value(name)?;
-    matches!(hard.groups.get(name), Some(Group::Classic(None))).then_some(found)
+    let found = replicated.streams.get_key_value(name)?;
+    matches!(replicated.groups.get(name), Some(Group::Classic(None))).then_some(found)
 }
 
 /// Decides a request about a streams group.
@@ -301,9 +301,8 @@ pub(super) fn decide(
     let reply = match heartbeat {
         Some(beat) => heartbeat::decide(seen, soft, &group, beat, out)
             .map(|it| Reply::Heartbeat(Box::new(it))),
-        None => {
-            describe::describe(seen.hard, soft, &group).map(|it| Reply::Described(Box::new(it)))
-        }
+        None => describe::describe(seen.replicated, soft, &group)
+            .map(|it| Reply::Described(Box::new(it))),
     };
     // A member must not lose its session because nothing becomes durable for a while.
     let is_quiet = out.records.is_empty()
@@ -316,11 +315,11 @@ pub(super) fn decide(
 
 /// The refusal of a member of another protocol, while a streams group has members.
 pub(super) fn name_conflict(
-    hard: &Replicated,
+    replicated: &Replicated,
     request: &request::Request,
 ) -> Option<request::Reply> {
     use request::{Reply, Request};
-    let is_used = |name: &str| find(hard, name).is_some_and(|(_, it)| !it.members.is_empty());
+    let is_used = |name: &str| find(replicated, name).is_some_and(|(_, it)| !it.members.is_empty());
     match request {
         Request::Join(join) if is_used(&join.group) => Some(Reply::Joined(Joined {
             member: join.member.clone(),
@@ -334,26 +333,26 @@ pub(super) fn name_conflict(
 }
 
 /// Applies a record. After compaction a group's records may come in any order.
-pub(super) fn apply(hard: &mut Replicated, Record { group: name, change }: &Record) {
+pub(super) fn apply(replicated: &mut Replicated, Record { group: name, change }: &Record) {
     fn put<V: Clone>(map: &mut BTreeMap<Arc<str>, V>, id: &Arc<str>, value: &Option<V>) {
         match value {
             Some(value) => map.insert(id.clone(), value.clone()),
             None => map.remove(id),
         };
     }
-    if change.is_tombstone() && !hard.streams.contains_key(name) {
+    if change.is_tombstone() && !replicated.streams.contains_key(name) {
         return;
     }
-    let group = hard.streams.entry(hard.groups.name_of(name)).or_default();
+    let group = replicated.streams.entry(replicated.groups.name_of(name)).or_default();
     match change {
         Change::Epochs(Some(epochs)) => group.epochs = *epochs,
         Change::Topology(topology) => group.topology = topology.clone().unwrap_or_default(),
         Change::Member(id, member) => put(&mut group.members, id, member),
         Change::Current(id, current) => put(&mut group.current, id, current),
         Change::Epochs(None) => {
-            hard.streams.remove(name);
-            if matches!(hard.groups.get(name), Some(Group::Classic(None))) {
-                hard.groups.apply_classic(name, None, hard.offsets.has_group(name));
+            replicated.streams.remove(name);
+            if matches!(replicated.groups.get(name), Some(Group::Classic(None))) {
+                replicated.groups.apply_classic(name, None, replicated.offsets.has_group(name));
             }
         }
     }

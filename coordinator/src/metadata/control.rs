@@ -90,7 +90,7 @@ struct Entry {
 }
 
 impl Log<Controller, EntryCommit> for Entry {
-    fn hard(&self) -> impl Deref<Target = Cluster> {
+    fn replicated(&self) -> impl Deref<Target = Cluster> {
         &self.cluster
     }
 

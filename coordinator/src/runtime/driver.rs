@@ -1,7 +1,7 @@
 //! The driver of every machine. It owns the soft state and the waiting requests, calls the machine,
 //! and holds replies and effects until the state that they show is committed.
 //!
-//! The hard state belongs to the [`Log`], whose owner also chooses when the machine decides:
+//! The replicated state belongs to the [`Log`], whose owner also chooses when the machine decides:
 //! [`super::Runtime`] as soon as a request arrives, [`crate::metadata`] once for each quorum entry.
 
 use std::cell::RefCell;
@@ -30,7 +30,7 @@ const SLICE_PAUSE: Duration = Duration::from_micros(1);
 /// The log under a machine.
 pub(crate) trait Log<M: Machine, C: PendingCommit> {
     /// The state after all appended records, committed or not.
-    fn hard(&self) -> impl Deref<Target = M::Replicated>;
+    fn replicated(&self) -> impl Deref<Target = M::Replicated>;
     /// Appends and applies all records, or none.
     fn append(&mut self, records: &[M::Record], wall: Timestamp) -> Result<(), ProposeError>;
     /// The exclusive end of the committed records.
@@ -253,7 +253,7 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         let at = Moment { now: env.now(), wall: env.wall(), ages_by: env.wall_for_ages(), random };
         let mut out = Outcome::default();
         act(
-            Observed { hard: &*log.hard(), config: &self.config.borrow(), at },
+            Observed { replicated: &*log.replicated(), config: &self.config.borrow(), at },
             &mut self.state.borrow_mut().soft,
             &mut out,
         );

@@ -42,7 +42,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         let inner = &self.0;
         inner.ready()?;
         if inner.journal.end_transaction(marker)? {
-            M::apply_end(&mut inner.hard.borrow_mut(), marker.producer, marker.commit);
+            M::apply_end(&mut inner.replicated.borrow_mut(), marker.producer, marker.commit);
             inner.applied.set(inner.applied.get().plus(1));
             assert!(!inner.is_stale(), "the machine alone writes its log");
         }
@@ -51,13 +51,17 @@ impl<E: Env, M: Machine> Runtime<E, M> {
 }
 
 /// Applies a log entry if it is below `bound`.
-pub(super) fn apply<M: Machine>(hard: &mut M::Replicated, bound: Offset, entry: Entry<M::Record>) {
+pub(super) fn apply<M: Machine>(
+    replicated: &mut M::Replicated,
+    bound: Offset,
+    entry: Entry<M::Record>,
+) {
     match entry {
         Entry::Record { at, .. } | Entry::End { at, .. } if at >= bound => {}
-        Entry::Record { at, of: None, record } => M::apply(hard, at, &record),
+        Entry::Record { at, of: None, record } => M::apply(replicated, at, &record),
         Entry::Record { at, of: Some(producer), record } => {
-            M::apply_pending(hard, at, producer, &record);
+            M::apply_pending(replicated, at, producer, &record);
         }
-        Entry::End { producer, commit, .. } => M::apply_end(hard, producer, commit),
+        Entry::End { producer, commit, .. } => M::apply_end(replicated, producer, commit),
     }
 }

@@ -11,7 +11,7 @@ use crate::machine::Machine;
 pub struct Suspended<M: Machine> {
     epoch: LeaderEpoch,
     applied: Offset,
-    hard: M::Replicated,
+    replicated: M::Replicated,
     soft: M::Volatile,
     next_token: u64,
 }
@@ -32,9 +32,15 @@ impl<E: Env, M: Machine> Runtime<E, M> {
     pub fn suspend(&self) -> Suspended<M> {
         assert!(self.is_at_rest(), "the caller has checked it in this turn");
         let inner = &self.0;
-        let (hard, (soft, next_token)) = (inner.hard.take(), inner.driver.take_soft());
+        let (replicated, (soft, next_token)) = (inner.replicated.take(), inner.driver.take_soft());
         inner.end(RequestError::NotCoordinator);
-        Suspended { epoch: self.epoch(), applied: inner.applied.get(), hard, soft, next_token }
+        Suspended {
+            epoch: self.epoch(),
+            applied: inner.applied.get(),
+            replicated,
+            soft,
+            next_token,
+        }
     }
 
     /// Gives that state to a new runtime of a [resumed](crate::journal::Journal::resumed) journal. It loads as usual if the
@@ -47,7 +53,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         {
             return inner.env.spawn(Queue::Request, load(inner.clone()));
         }
-        inner.hard.replace(state.hard);
+        inner.replicated.replace(state.replicated);
         inner.applied.set(state.applied);
         inner.driver.put_soft(state.soft, state.next_token);
         inner.replaying.set(false);

@@ -6,11 +6,11 @@ use crate::machine::Observed;
 
 /// Each id in full, as asked.
 pub(super) fn describe(
-    hard: &Replicated,
+    replicated: &Replicated,
     ids: Vec<String>,
 ) -> Vec<(String, Result<Described, Fault>)> {
     let describe = |id: String| {
-        let described = match hard.get(&*id) {
+        let described = match replicated.get(&*id) {
             _ if id.is_empty() => Err(Fault::InvalidRequest),
             None => Err(Fault::TransactionalIdNotFound),
             Some(transaction) => Ok(Described {
@@ -28,7 +28,7 @@ pub(super) fn describe(
 
 /// The transactions that `list` asks for.
 pub(super) fn list(seen: Observed<'_, Transactions>, list: &List) -> Vec<Listed> {
-    let transactions = seen.hard.iter().filter(|(_, transaction)| {
+    let transactions = seen.replicated.iter().filter(|(_, transaction)| {
         // Kafka measures a transaction that never began from the Unix epoch.
         let started = transaction.started.map_or(-1, |started| started.0);
         let lasts = seen.at.wall.0.saturating_sub(started);

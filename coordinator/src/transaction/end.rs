@@ -20,7 +20,7 @@ pub(super) fn end(
     if end.transactional_id.is_empty() {
         return Err(Fault::InvalidRequest);
     }
-    let known = seen.hard.get_key_value(&*end.transactional_id);
+    let known = seen.replicated.get_key_value(&*end.transactional_id);
     let (id, known) = known.ok_or(Fault::InvalidProducerIdMapping)?;
     let wall = seen.at.wall;
     if end.bumps && known.ended() == Some(end.producer) {
@@ -124,7 +124,9 @@ pub(super) fn complete(
     decision: &Decision,
     out: &mut Outcome<Transactions>,
 ) {
-    let Some((id, known)) = seen.hard.get_key_value(&*decision.transactional_id) else { return };
+    let Some((id, known)) = seen.replicated.get_key_value(&*decision.transactional_id) else {
+        return;
+    };
     let same = (known.producer, known.updated) == (decision.producer, decision.decided);
     let blind = is_active(Mutant::CompletesAnother);
     // Markers are written again after a failover, and then reported more than once.

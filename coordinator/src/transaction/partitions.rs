@@ -46,7 +46,7 @@ fn add_one(
     if add.transactional_id.is_empty() {
         return Err(Fault::InvalidRequest);
     }
-    let known = seen.hard.get_key_value(&*add.transactional_id);
+    let known = seen.replicated.get_key_value(&*add.transactional_id);
     let (id, known) = known.ok_or(Fault::InvalidProducerIdMapping)?;
     let asked = add.partitions.iter().flat_map(|(topic, partitions)| {
         partitions.iter().map(move |partition| (topic.as_str(), *partition))

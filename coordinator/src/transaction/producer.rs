@@ -26,7 +26,7 @@ pub(super) fn init(
     if timeout == 0 || timeout > seen.config.timeout_max.as_millis() {
         return Err(Fault::InvalidTransactionTimeout);
     }
-    let Some((id, known)) = seen.hard.get_key_value(&*init.transactional_id) else {
+    let Some((id, known)) = seen.replicated.get_key_value(&*init.transactional_id) else {
         let producer = Producer::first(init.new_id.ok_or(Fault::NeedsProducerId)?);
         let id: Arc<str> = init.transactional_id.into();
         remember(&id, Transaction::new(producer, init.timeout_ms, seen.at.wall), out);

@@ -28,7 +28,7 @@ pub(super) fn step(
     let from = soft.swept.take().map_or(Bound::Unbounded, Bound::Excluded);
     let mut room = seen.config.records_bytes_max;
     for (looks, (id, transaction)) in
-        seen.hard.range::<Arc<str>, _>((from, Bound::Unbounded)).enumerate()
+        seen.replicated.range::<Arc<str>, _>((from, Bound::Unbounded)).enumerate()
     {
         if expires(seen, transaction) {
             out.record(Record::Transaction(id.clone(), None));

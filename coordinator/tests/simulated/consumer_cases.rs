@@ -135,7 +135,7 @@ impl Fixture {
 
     fn kinds(&self) -> Vec<&'static str> {
         let kind = |(_, group): (_, Group<'_>)| group.type_name();
-        self.g.hard.groups.iter().map(kind).collect()
+        self.g.replicated.groups.iter().map(kind).collect()
     }
 
     /// A classic group of two that has assigned: ids of the leader and the other; generation 1.
@@ -206,9 +206,9 @@ fn members_share_and_go_on_after_a_failover() {
     assert_eq!((a.epoch, a.assignment), (1, Some(fixture.topics.of("t", 0..4))));
     assert_eq!(fixture.beat(joining("b")).expect("it joins").assignment, Some(Partitions::new()));
     fixture.beat(living("a", 1)).expect("it lives");
-    let before = format!("{:?}", fixture.g.hard.groups);
+    let before = format!("{:?}", fixture.g.replicated.groups);
     fixture.g.fail_over();
-    assert_eq!(format!("{:?}", fixture.g.hard.groups), before, "the log is the group");
+    assert_eq!(format!("{:?}", fixture.g.replicated.groups), before, "the log is the group");
 
     // a was revoking partitions: its timeout restarts in full, and is no longer than that.
     let kept = fixture.topics.of("t", 0..2);
@@ -839,7 +839,7 @@ fn each_expression_in_use_is_looked_for_once_when_topics_come() {
         assert_eq!(fixture.g.now(Request::Matches(found)), Reply::Seen);
         for group in ["g", "h"] {
             fixture.beat_in(group, matching("a", "t.*")).expect("it joins again");
-            let Some(Group::Consumer(group)) = fixture.g.hard.groups.get(group) else {
+            let Some(Group::Consumer(group)) = fixture.g.replicated.groups.get(group) else {
                 panic!("another kind");
             };
             assert!(group.subscribed().contains(name));

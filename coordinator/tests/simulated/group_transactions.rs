@@ -33,10 +33,10 @@ fn commit(g: &mut Alone, producer: ProducerId, commit: CommitOffsets) -> Result<
     let mut out = Outcome::default();
     let wall = Timestamp(1_000_000 + (g.now.nanos() / 1_000_000) as i64);
     let at = Moment { now: g.now, wall, ages_by: wall, random: [0, 0] };
-    let seen = Observed { hard: &g.hard, config: &g.config, at };
+    let seen = Observed { replicated: &g.replicated, config: &g.config, at };
     Groups::decide(seen, &mut g.soft, Token(0), Request::CommitOffsets(commit), &mut out);
     for record in &out.records {
-        Groups::apply_pending(&mut g.hard, Offset::new(g.log.len() as u64), producer, record);
+        Groups::apply_pending(&mut g.replicated, Offset::new(g.log.len() as u64), producer, record);
         // A placeholder takes its offset; a plain replay of the log skips it.
         g.log.push((Some(vec![0, 99]), None));
     }
@@ -49,7 +49,7 @@ fn commit(g: &mut Alone, producer: ProducerId, commit: CommitOffsets) -> Result<
 }
 
 fn end(g: &mut Alone, producer: ProducerId, commit: bool) {
-    Groups::apply_end(&mut g.hard, producer, commit);
+    Groups::apply_end(&mut g.replicated, producer, commit);
 }
 
 /// A fetch that requires stable offsets: of one partition, and of all.
@@ -178,7 +178,10 @@ fn a_deleted_topic_leaves_nothing_pending() {
     end(&mut g, A, true);
     g.pass_ms(1_000);
     end(&mut g, B, true);
-    assert_eq!((g.fetch("t", 0), g.fetch("u", 0), g.hard.offsets.len()), (None, Some(0), 3_000));
+    assert_eq!(
+        (g.fetch("t", 0), g.fetch("u", 0), g.replicated.offsets.len()),
+        (None, Some(0), 3_000)
+    );
 }
 
 #[test]
@@ -191,7 +194,7 @@ fn a_topic_that_is_created_again_during_the_sweep_starts_afresh() {
     g.commit("", -1, 900);
     g.now(Request::ForgetTopics(vec!["t".into()], Default::default()));
     g.pass_ms(1);
-    assert_eq!(g.hard.offsets.len(), 501, "the sweep is not done");
+    assert_eq!(g.replicated.offsets.len(), 501, "the sweep is not done");
     assert_eq!(stable(&mut g), [Ok(None); 2], "a consumer would skip 900 records");
     commit(&mut g, A, commit_of("", -1, 5)).unwrap();
     g.pass_ms(1_000);
@@ -218,7 +221,7 @@ fn superseded_offsets_leave_nothing_behind() {
         commit(&mut g, producer, commit_of("", -1, 5)).unwrap();
     }
     g.commit("", -1, 6);
-    assert!(!g.hard.pending.has_group("g"));
+    assert!(!g.replicated.pending.has_group("g"));
     end(&mut g, A, true);
     assert_eq!(g.fetch("t", 0), Some(6));
 }
@@ -237,7 +240,7 @@ fn the_size_of_each_group_comes_once_and_in_order() {
             commit(&mut g, A, offsets()).unwrap();
         }
     }
-    let sizes = |from| Vec::from_iter(Groups::sizes(&g.hard, &g.soft, from));
+    let sizes = |from| Vec::from_iter(Groups::sizes(&g.replicated, &g.soft, from));
     let all = sizes(Bound::Unbounded);
     assert_eq!(all, [("a", all[0].1), ("b", all[1].1), ("c", all[0].1 + all[1].1)]);
     assert_eq!(sizes(Bound::Included("b")), all[1..]);
@@ -279,5 +282,5 @@ fn an_offset_counts_only_for_the_topic_that_it_was_committed_for() {
     topics.delete("t");
     g.now(Request::ForgetTopics(vec!["t".into()], topics.view()));
     g.pass_ms(1_000);
-    assert!(g.hard.offsets.is_empty());
+    assert!(g.replicated.offsets.is_empty());
 }

@@ -94,16 +94,16 @@ impl Machine for Sum {
         match request {
             Ask::Add(n) => {
                 out.record(Note::Added(n));
-                out.reply(from, Said::Now(seen.hard.sum + n));
+                out.reply(from, Said::Now(seen.replicated.sum + n));
                 for token in std::mem::take(parked).into_keys() {
-                    out.reply(token, Said::Now(seen.hard.sum + n));
+                    out.reply(token, Said::Now(seen.replicated.sum + n));
                 }
             }
-            Ask::Read => out.reply(from, Said::Now(seen.hard.sum)),
+            Ask::Read => out.reply(from, Said::Now(seen.replicated.sum)),
             Ask::Park => _ = parked.insert(from, seen.at.now.after(*seen.config)),
             Ask::Ballast(bytes) => {
                 out.record(Note::Ballast(bytes));
-                out.reply(from, Said::Now(seen.hard.sum));
+                out.reply(from, Said::Now(seen.replicated.sum));
             }
         }
     }
@@ -118,7 +118,7 @@ impl Machine for Sum {
         for token in due {
             parked.remove(&token);
             out.record(Note::Expired);
-            out.reply(token, Said::TimedOut(seen.hard.sum));
+            out.reply(token, Said::TimedOut(seen.replicated.sum));
         }
     }
 
@@ -126,10 +126,10 @@ impl Machine for Sum {
         parked.values().min().copied()
     }
 
-    fn apply(hard: &mut Memory, _at: Offset, record: &Note) {
+    fn apply(replicated: &mut Memory, _at: Offset, record: &Note) {
         match record {
-            Note::Added(n) => hard.sum += n,
-            Note::Expired => hard.expired += 1,
+            Note::Added(n) => replicated.sum += n,
+            Note::Expired => replicated.expired += 1,
             Note::Ballast(_) => (),
         }
     }

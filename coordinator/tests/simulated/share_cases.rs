@@ -117,11 +117,11 @@ fn members_share_a_partition_and_survive_a_failover() {
     assert_eq!(f.beat("b", 3, &[]), Err(Fault::FencedMemberEpoch));
     assert_eq!(f.beat("c", 2, &[]), Err(Fault::UnknownMemberId));
 
-    let stored = f.g.hard.shares.clone();
+    let stored = f.g.replicated.shares.clone();
     f.compact();
     f.g.fail_over();
     assert_eq!(f.beat("b", 2, &[]).map(|it| (it.epoch, it.assignment)), Ok((2, None)));
-    assert_eq!(f.g.hard.shares, stored);
+    assert_eq!(f.g.replicated.shares, stored);
     f.g.pass_ms(44_000);
     assert!(f.beat("b", 2, &[]).is_ok());
     f.g.pass_ms(1_000);
@@ -196,7 +196,7 @@ fn offsets_change_only_in_an_empty_group_and_end_with_their_topic() {
     f.g.fail_over();
     f.g.now(request::Request::See(Table::default().view()));
     f.g.pass_ms(100);
-    assert_eq!(f.g.hard.shares[GROUP].partitions.len(), 1);
+    assert_eq!(f.g.replicated.shares[GROUP].partitions.len(), 1);
     f.topics.delete("t");
     f.g.now(request::Request::ForgetTopics(vec!["t".into()], f.topics.view()));
     f.g.pass_ms(100);

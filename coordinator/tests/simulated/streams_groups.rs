@@ -76,7 +76,7 @@ impl World {
     /// A member that has timed out is fenced, whatever it still runs.
     fn pass(&mut self, millis: u64) {
         self.f.g.pass_ms(millis);
-        let group = self.f.g.hard.streams.get("g");
+        let group = self.f.g.replicated.streams.get("g");
         self.clients.retain(|id, it| {
             it.epoch == 0 || group.is_some_and(|group| group.members.contains_key(&**id))
         });
@@ -152,7 +152,7 @@ impl World {
         for round in 0..20 {
             self.pass(5_000);
             if 5 * round > self.f.settings.session.as_secs() {
-                let mut members = self.f.g.hard.streams["g"].members.keys();
+                let mut members = self.f.g.replicated.streams["g"].members.keys();
                 assert!(members.all(|id| self.clients.contains_key(&**id)), "DeadInTime");
             }
             for id in Vec::from_iter(self.clients.keys().cloned()) {

@@ -365,12 +365,12 @@ fn ids_expire_unless_their_transaction_is_open() {
     t.ask(Request::AddPartitions(vec![add]));
     t.pass_ms(6 * DAY);
     t.ask(init(1_300, 1));
-    assert_eq!(t.hard.len(), 2_500);
+    assert_eq!(t.replicated.len(), 2_500);
     t.pass_ms(DAY + 2 * 3_600_000);
-    let left: Vec<&str> = t.hard.keys().map(|id| &**id).collect();
+    let left: Vec<&str> = t.replicated.keys().map(|id| &**id).collect();
     assert_eq!(left, ["id-1200", "id-1300"]);
     t.fail_over();
-    assert_eq!(t.hard.len(), 2);
+    assert_eq!(t.replicated.len(), 2);
 }
 
 #[test]

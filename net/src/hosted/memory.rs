@@ -42,7 +42,8 @@ pub(super) fn admit<E: NetEnv, M: Coordinator<E>>(
     tenant: Tenant,
     request: &mut M::Request,
 ) -> Result<(), ErrorCode> {
-    let estimate = |request: &_| machine.with_state(|hard, soft| M::growth(hard, soft, request));
+    let estimate =
+        |request: &_| machine.with_state(|replicated, soft| M::growth(replicated, soft, request));
     let wanted = estimate(request);
     if wanted == 0 || machine.is_loading() {
         return Ok(());
@@ -51,7 +52,7 @@ pub(super) fn admit<E: NetEnv, M: Coordinator<E>>(
     let mut growth = wanted;
     while growth > 0
         && pool.held() + growth > pool.capacity()
-        && machine.with_state(|hard, _| M::postpone_growth(hard, request))
+        && machine.with_state(|replicated, _| M::postpone_growth(replicated, request))
     {
         growth = estimate(request);
     }
@@ -109,8 +110,8 @@ async fn bytes_of<E: NetEnv, M: Coordinator<E>>(shard: &Shard<E>) -> usize {
     for (_, machine) in M::host(shard).all() {
         let mut from = Some(Bound::Unbounded::<String>);
         while let Some(first) = from.take() {
-            machine.with_state(|hard, soft| {
-                let mut sizes = M::sizes(hard, soft, first.as_ref().map(String::as_str));
+            machine.with_state(|replicated, soft| {
+                let mut sizes = M::sizes(replicated, soft, first.as_ref().map(String::as_str));
                 bytes += sizes.by_ref().take(STEP_KEYS_MAX).map(|(_, size)| size).sum::<usize>();
                 from = sizes.next().map(|(key, _)| Bound::Included(key.to_owned()));
             });

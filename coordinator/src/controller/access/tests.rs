@@ -40,7 +40,7 @@ impl Bench {
         let (now, wall) =
             (Instant::from_nanos(self.now_ms as u64 * 1_000_000), Timestamp(self.now_ms));
         let at = Moment { now, wall, ages_by: wall, random: [1, 2] };
-        let seen = Observed { hard: &self.cluster, config: &Config::default(), at };
+        let seen = Observed { replicated: &self.cluster, config: &Config::default(), at };
         let mut out = Outcome::default();
         match request.map(|request| Request::decode(&request.encode()).unwrap()) {
             Some(one) => Controller::decide(seen, &mut self.soft, machine::Token(0), one, &mut out),

@@ -21,7 +21,7 @@ const RECORD_OVERHEAD: usize = 64;
 
 /// Decides a commit. `live` is the group's live state, if it is a classic group that has one.
 pub(in crate::group) fn commit(
-    hard: &Replicated,
+    replicated: &Replicated,
     live: Option<&mut Live>,
     topics: &View,
     context: &mut ClassicContext<'_>,
@@ -29,8 +29,8 @@ pub(in crate::group) fn commit(
     request: CommitOffsets,
 ) {
     let outcome = check_names(&request)
-        .and_then(|()| admit(hard, live, topics, context, &request))
-        .and_then(|()| record(hard, topics, context, &request));
+        .and_then(|()| admit(replicated, live, topics, context, &request))
+        .and_then(|()| record(replicated, topics, context, &request));
     let reply = Reply::OffsetsCommitted(outcome);
     match active() {
         Some(Mutant::CommitToldEarly) => context.out.reply_now(from, reply),
@@ -56,15 +56,15 @@ fn check_names(request: &CommitOffsets) -> Result<(), GroupFault> {
 
 /// Whether the client may commit. One partition that it has lost fails them all, as in Kafka.
 fn admit(
-    hard: &Replicated,
+    replicated: &Replicated,
     live: Option<&mut Live>,
     seen: &View,
     context: &mut ClassicContext<'_>,
     request: &CommitOffsets,
 ) -> Result<(), GroupFault> {
-    let of_streams = streams::find(hard, &request.group).map(|it| it.1);
+    let of_streams = streams::find(replicated, &request.group).map(|it| it.1);
     if request.member == COPIER {
-        let has_members = match hard.groups.get(&request.group) {
+        let has_members = match replicated.groups.get(&request.group) {
             _ if is_active(Mutant::CopyOverMembers) => false,
             Some(Group::Classic(Some(_)) | Group::Consumer(_))
                 if is_active(GroupMutant::HistoryEndsCopying) =>
@@ -81,7 +81,7 @@ fn admit(
     if let Some(group) = of_streams {
         return group.admit_commit(request);
     }
-    match (hard.groups.get(&request.group), live) {
+    match (replicated.groups.get(&request.group), live) {
         // A client without membership needs no group beforehand.
         (None, _) if request.generation < 0 => Ok(()),
         (None, _) => Err(GroupFault::GroupIdNotFound),
@@ -109,7 +109,7 @@ fn admit(
 
 /// Writes a record for each valid offset. A link's copy leaves a later one alone.
 fn record(
-    hard: &Replicated,
+    replicated: &Replicated,
     seen: &View,
     context: &mut ClassicContext<'_>,
     request: &CommitOffsets,
@@ -121,7 +121,7 @@ fn record(
     let is_copy = request.member == COPIER
         && request.generation != REWIND
         && !is_active(GroupMutant::LateCopyRewinds);
-    let present = is_copy.then(|| hard.offsets.lookup(&request.group));
+    let present = is_copy.then(|| replicated.offsets.lookup(&request.group));
     for (topic, partitions) in &request.topics {
         let mut of_topic = Vec::with_capacity(partitions.len());
         let topic_id = request.view.by_name(topic).map(|(id, _)| id);
@@ -167,24 +167,24 @@ fn is_too_long(metadata: &str, max: usize) -> bool {
 /// Decides which offsets a user's request deletes. If that takes more than `room` bytes of records,
 /// deletes the first ones, and the client retries.
 pub(in crate::group) fn delete(
-    hard: &Replicated,
+    replicated: &Replicated,
     live: Option<&Live>,
     request: DeleteOffsets,
     records: &mut Vec<Record>,
     mut room: usize,
 ) -> Result<Vec<Outcomes>, GroupFault> {
-    let group = hard.groups.get(&request.group).ok_or(GroupFault::GroupIdNotFound)?;
+    let group = replicated.groups.get(&request.group).ok_or(GroupFault::GroupIdNotFound)?;
     if live.is_some_and(Live::refuses_delete) {
         return Err(GroupFault::NonEmptyGroup);
     }
     let mut outcomes = Vec::with_capacity(request.topics.len());
     let (offset, is_pending) =
-        (hard.offsets.lookup(&request.group), hard.pending.lookup(&request.group));
+        (replicated.offsets.lookup(&request.group), replicated.pending.lookup(&request.group));
     let of_consumers = match group {
         Group::Consumer(members) => members.subscribed(),
-        Group::Classic(_) => {
-            streams::find(hard, &request.group).map(|it| it.1.subscribed()).unwrap_or_default()
-        }
+        Group::Classic(_) => streams::find(replicated, &request.group)
+            .map(|it| it.1.subscribed())
+            .unwrap_or_default(),
     };
     for (topic, partitions) in request.topics {
         let subscribed = match (group, live) {

@@ -18,12 +18,12 @@ const METADATA_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 /// One group's committed offsets. A missing group has none, which is not an error. A member of a
 /// consumer group must send its current epoch. An offset of a deleted topic counts as removed.
 pub(in crate::group) fn fetch(
-    hard: &Replicated,
+    replicated: &Replicated,
     soft: &Volatile,
     request: FetchOffsets,
 ) -> Fetched {
     let group = request.group;
-    if let Some(Group::Consumer(members)) = hard.groups.get(&group) {
+    if let Some(Group::Consumer(members)) = replicated.groups.get(&group) {
         let (member, epoch) = match &request.member {
             Some((member, epoch)) => (Some(member.as_str()), *epoch),
             None => (None, -1),
@@ -33,12 +33,13 @@ pub(in crate::group) fn fetch(
         }
     }
     if let (Some((_, members)), Some((member, epoch))) =
-        (streams::find(hard, &group), &request.member)
+        (streams::find(replicated, &group), &request.member)
         && let Err(fault) = members.admit_fetch(member, *epoch)
     {
         return Fetched { group, topics: Err(fault) };
     }
-    let (offset, is_pending) = (hard.offsets.lookup(&group), hard.pending.lookup(&group));
+    let (offset, is_pending) =
+        (replicated.offsets.lookup(&group), replicated.pending.lookup(&group));
     let stable = request.require_stable;
     let metadata = Cell::new(0);
     let fits = |committed: &&Committed| {
@@ -66,19 +67,19 @@ pub(in crate::group) fn fetch(
                 (topic, told)
             })
             .collect(),
-        None => all(hard, &group, told),
+        None => all(replicated, &group, told),
     };
     let fits = metadata.get() <= METADATA_BYTES_MAX;
     Fetched { group, topics: fits.then_some(topics).ok_or(GroupFault::OffsetMetadataTooLarge) }
 }
 
 fn all(
-    hard: &Replicated,
+    replicated: &Replicated,
     group: &str,
     told: impl Fn(&str, i32, Option<&Committed>) -> FetchedOffset,
 ) -> Vec<(String, Vec<FetchedOffset>)> {
     let mut topics: Vec<(String, Vec<FetchedOffset>)> = Vec::new();
-    for (topic, partition, committed) in hard.offsets.of_group(group) {
+    for (topic, partition, committed) in replicated.offsets.of_group(group) {
         let told = told(topic, partition, Some(committed));
         match topics.last_mut() {
             Some((last, partitions)) if **last == **topic => partitions.push(told),

@@ -165,7 +165,7 @@ impl Walk {
             bytes: seen.config.records_bytes_max,
         };
         if let Some(first) = self.pending.take() {
-            for (group, topic, partition, latest) in seen.hard.pending.since(&first) {
+            for (group, topic, partition, latest) in seen.replicated.pending.since(&first) {
                 let key = || OffsetKey { group: group.into(), topic: topic.into(), partition };
                 let goes = self.removes(topics, topic, latest.topic_id, latest.committed);
                 if !room.look() || (goes && !room.take(group.len() + topic.len() + TOMBSTONE_BYTES))
@@ -178,13 +178,15 @@ impl Walk {
         }
         let from = self.from.clone();
         let from = from.as_ref().map(|name| &**name);
-        for (name, group) in seen.hard.groups.iter_from(from) {
+        for (name, group) in seen.replicated.groups.iter_from(from) {
             if !matches!(&self.from, Bound::Included(begun) if begun == name) {
                 self.inside = None;
             }
             self.from = Bound::Included(name.clone());
             let life = match group {
-                _ if let Some((_, group)) = streams::find(seen.hard, name) => Life::Streams(group),
+                _ if let Some((_, group)) = streams::find(seen.replicated, name) => {
+                    Life::Streams(group)
+                }
                 Group::Classic(value) => {
                     Life::Classic { value: value.map(|value| &**value), live: live.get(name) }
                 }
@@ -221,14 +223,14 @@ impl Walk {
     ) -> bool {
         let (inside, first) = (self.inside.clone(), records.len());
         let after = inside.as_ref().map(|(topic, partition)| (&**topic, *partition));
-        let (names, is_pending) = (OnceCell::new(), seen.hard.pending.lookup(name));
+        let (names, is_pending) = (OnceCell::new(), seen.replicated.pending.lookup(name));
         let is_subscribed = |topic: &str| match life {
             _ if is_active(Mutant::ExpiresInUse) => false,
             Life::Classic { live, .. } => live.is_some_and(|live| live.is_subscribed(topic)),
             Life::Consumer(group) => names.get_or_init(|| group.subscribed()).contains(topic),
             Life::Streams(group) => names.get_or_init(|| group.subscribed()).contains(topic),
         };
-        for (topic, partition, committed) in seen.hard.offsets.of_group_after(name, after) {
+        for (topic, partition, committed) in seen.replicated.offsets.of_group_after(name, after) {
             let is_gone = self.removes(topics, topic, committed.topic_id, committed.committed);
             let expires = self.expire && life.is_old(seen, committed) && !is_subscribed(topic);
             // A tombstone would also delete the pending offset.
@@ -247,8 +249,8 @@ impl Walk {
             room.looks = room.looks.saturating_sub(group.members().len() + names.len());
         }
         // A group without members and offsets is no longer needed. A commit may have come between two steps.
-        let is_empty = seen.hard.offsets.size_of(name).0 == records.len() - first;
-        if self.expire && is_empty && life.is_idle() && !seen.hard.pending.has_group(name) {
+        let is_empty = seen.replicated.offsets.size_of(name).0 == records.len() - first;
+        if self.expire && is_empty && life.is_idle() && !seen.replicated.pending.has_group(name) {
             life.end(name, room, records);
         }
         true

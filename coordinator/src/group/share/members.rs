@@ -274,7 +274,7 @@ pub(in crate::group) fn on_silence(
 /// so each gets the longest, until a heartbeat of its group arrives.
 pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Volatile) {
     let until = seen.at.now.after(Duration::from_millis(seen.config.share.session_ms.max.into()));
-    for (name, group) in &seen.hard.shares {
+    for (name, group) in &seen.replicated.shares {
         for id in group.members.keys() {
             soft.timers.set(Alarm::ShareSession(name.clone(), id.clone()), until);
             soft.untimed.insert(name.clone());

@@ -207,7 +207,7 @@ pub(super) fn forget_topic(
 
 /// Has the state of deleted topics removed soon.
 pub(in crate::group) fn sweep_soon(seen: Observed<'_, Groups>, soft: &mut Volatile) {
-    if !seen.hard.shares.is_empty() {
+    if !seen.replicated.shares.is_empty() {
         soft.timers.set(Alarm::ShareSweep, seen.at.now.after(STEP_PAUSE));
     }
 }
@@ -219,7 +219,7 @@ pub(in crate::group) fn sweep(
     out: &mut Outcome<Groups>,
 ) {
     let mut room = seen.config.records_bytes_max;
-    for (name, group) in &seen.hard.shares {
+    for (name, group) in &seen.replicated.shares {
         for (topic, state) in &group.topics {
             // A new coordinator's view may be older than the topic.
             let is_deleted = soft.topics.version() >= state.known_at && soft.topics.lacks(*topic);

@@ -74,10 +74,17 @@ impl StreamsGroup {
     }
 }
 
-pub(super) fn describe(hard: &Replicated, soft: &Volatile, name: &str) -> Result<Described, Fault> {
-    let is_other = hard.groups.contains(name) || hard.shares.contains_key(name);
-    let (_, group) =
-        find(hard, name).ok_or(if is_other { Fault::OtherType } else { Fault::GroupIdNotFound })?;
+pub(super) fn describe(
+    replicated: &Replicated,
+    soft: &Volatile,
+    name: &str,
+) -> Result<Described, Fault> {
+    let is_other = replicated.groups.contains(name) || replicated.shares.contains_key(name);
+    let (_, group) = find(replicated, name).ok_or(if is_other {
+        Fault::OtherType
+    } else {
+        Fault::GroupIdNotFound
+    })?;
     let live = soft.streams.get(name);
     let members = group.members.iter().filter_map(|(id, member)| {
         let (current, report) = (group.current.get(id)?, live.and_then(|it| it.reports.get(id)));

@@ -169,7 +169,7 @@ pub(super) fn decide(
     out: &mut Outcome<Groups>,
 ) -> Result<HeartbeatReply, Fault> {
     beat.check(name, seen.config.records_bytes_max)?;
-    let (new, found) = (StreamsGroup::default(), find(seen.hard, name));
+    let (new, found) = (StreamsGroup::default(), find(seen.replicated, name));
     let name: Arc<str> = found.map_or_else(|| name.into(), |it| it.0.clone());
     let mut records = match found {
         Some(_) => Vec::new(),
@@ -195,13 +195,13 @@ fn make_room(
     name: &Arc<str>,
     epoch: i32,
 ) -> Result<Vec<Record>, Fault> {
-    let found = seen.hard.groups.get(name);
+    let found = seen.replicated.groups.get(name);
     let is_used = match found {
         Some(Group::Consumer(group)) => group.members().len() > 0,
-        _ => soft.live.contains_key(name) || seen.hard.shares.contains_key(name),
+        _ => soft.live.contains_key(name) || seen.replicated.shares.contains_key(name),
     };
     // Members from before a downgrade time out first.
-    if is_used || seen.hard.streams.get(name).is_some_and(|it| !it.members.is_empty()) {
+    if is_used || seen.replicated.streams.get(name).is_some_and(|it| !it.members.is_empty()) {
         return Err(Fault::OtherType);
     }
     if epoch != JOIN_EPOCH {
@@ -609,7 +609,9 @@ pub(in crate::group) fn on_timeout(
     (name, member): (&Arc<str>, &Arc<str>),
     out: &mut Outcome<Groups>,
 ) {
-    if let Some(group) = seen.hard.streams.get(name).filter(|it| it.members.contains_key(member)) {
+    if let Some(group) =
+        seen.replicated.streams.get(name).filter(|it| it.members.contains_key(member))
+    {
         tracing::info!(group = %name, %member, "a member of a streams group has timed out");
         remove(soft, (name, group), member, &mut out.records);
     }
@@ -620,7 +622,8 @@ pub(in crate::group) fn on_timeout(
 pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Volatile) {
     let config = &seen.config.streams;
     let until = seen.at.now.after(Duration::from_millis(config.session_ms.max.into()));
-    for (name, group) in seen.hard.streams.iter().filter(|_| !is_active(Mutant::SessionsNotTakenUp))
+    for (name, group) in
+        seen.replicated.streams.iter().filter(|_| !is_active(Mutant::SessionsNotTakenUp))
     {
         for id in group.members.keys() {
             soft.timers.set(Alarm::StreamsMember(name.clone(), id.clone()), until);

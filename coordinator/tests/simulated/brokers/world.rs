@@ -73,7 +73,7 @@ struct Node {
 
 pub struct World {
     config: Config,
-    hard: Cluster,
+    replicated: Cluster,
     soft: Volatile,
     pub log: Vec<Record>,
     now: Instant,
@@ -115,7 +115,7 @@ impl World {
         let rebalance = Some(Duration::from_secs(5));
         let mut world = World {
             config: Config { leader_rebalance: rebalance, ..Config::default() },
-            hard: Cluster::default(),
+            replicated: Cluster::default(),
             soft: Volatile::default(),
             log: Vec::new(),
             now: Instant::from_nanos(1),
@@ -205,7 +205,7 @@ impl World {
         }
         let at = self.moment();
         let mut out = Outcome::<Controller>::default();
-        let seen = Observed { hard: &self.hard, config: &self.config, at };
+        let seen = Observed { replicated: &self.replicated, config: &self.config, at };
         Controller::decide(seen, &mut self.soft, Token(0), request, &mut out);
         let reply = out.replies.pop().unwrap().1;
         if tracing() && !out.records.is_empty() {
@@ -220,7 +220,7 @@ impl World {
         self.oracle.joining = false;
         let at = self.moment();
         let mut out = Outcome::<Controller>::default();
-        let seen = Observed { hard: &self.hard, config: &self.config, at };
+        let seen = Observed { replicated: &self.replicated, config: &self.config, at };
         Controller::expire(seen, &mut self.soft, &mut out);
         self.remember(out.records, None);
     }
@@ -229,22 +229,22 @@ impl World {
         if records.is_empty() {
             return;
         }
-        let before = self.hard.clone();
+        let before = self.replicated.clone();
         for record in records {
             let needed = Record::version_needed(&record.encode()).unwrap();
-            for broker in self.hard.brokers() {
+            for broker in self.replicated.brokers() {
                 let can = broker.features[METADATA_VERSION].max;
                 assert!(can >= needed, "EveryNodeCanRead: {} of {record:?}", broker.id);
             }
             // Two of the same entry have the same offset now and then; here each has its own.
-            self.hard.apply(Offset::new(self.log.len() as u64), &record);
+            self.replicated.apply(Offset::new(self.log.len() as u64), &record);
             self.log.push(record);
         }
         if let Some(Reply::Registered(Ok(registered))) = reply {
             self.account(&before, registered.epoch);
         }
         let nodes = &self.nodes;
-        self.oracle.check(&before, &self.hard, &self.config, |broker, id| {
+        self.oracle.check(&before, &self.replicated, &self.config, |broker, id| {
             let node = nodes.iter().find(|node| node.id == broker).unwrap();
             let told = node.lost == Loss::Nothing;
             (node.has.get(&id).copied().unwrap_or(0), told)
@@ -252,7 +252,7 @@ impl World {
         (self.oracle.unclean_asked, self.oracle.lossy) = (false, None);
         // Several decisions may be one entry of the log, of which brokers see only the end.
         let end = Offset::new(self.log.len() as u64);
-        let image = (self.hard.clone(), end);
+        let image = (self.replicated.clone(), end);
         let shared = self.random.one_in(4) && !self.seen(self.images.last().unwrap().1);
         match self.images.last_mut() {
             Some(last) if shared => *last = image,
@@ -266,7 +266,7 @@ impl World {
 
     /// Accounts for the losses that an accepted registration reported.
     fn account(&mut self, before: &Cluster, epoch: BrokerEpoch) {
-        let broker = self.hard.brokers().find(|broker| broker.epoch == epoch).unwrap().id;
+        let broker = self.replicated.brokers().find(|broker| broker.epoch == epoch).unwrap().id;
         if before.broker(broker).is_some_and(|known| known.epoch == epoch) {
             return;
         }
@@ -276,7 +276,7 @@ impl World {
         let lost = if before.broker(broker).is_some() { lost } else { Loss::Everything };
         self.oracle.lossy = (lost != Loss::Nothing).then_some(broker);
         for (id, truth) in &mut self.oracle.truths {
-            let synced = rules(&self.hard, &self.config, *id).synced;
+            let synced = rules(&self.replicated, &self.config, *id).synced;
             let counts = lost == Loss::Everything || lost == Loss::Unsynced && !synced;
             truth.losses += usize::from(counts && stood(before, *id, broker));
         }
@@ -291,7 +291,7 @@ impl World {
             }
         }
         for node in &self.nodes {
-            let Some(known) = self.hard.broker(node.id) else { continue };
+            let Some(known) = self.replicated.broker(node.id) else { continue };
             let Some(active) = self.active_since else { continue };
             let since = node.heard.max(active);
             let long = self.now.since(since) > Duration::from_millis(1_600);
@@ -331,7 +331,7 @@ impl World {
             Loss::Nothing | Loss::Recent => {}
             Loss::Unsynced => {
                 for (id, has) in &mut node.has {
-                    if !rules(&self.hard, &self.config, *id).synced {
+                    if !rules(&self.replicated, &self.config, *id).synced {
                         *has = kept(&self.random, *has);
                     }
                 }
@@ -406,7 +406,7 @@ impl World {
             Ok(beat_reply) => {
                 let wrong = beat_reply.clock.filter(|clock| *clock > self.wall());
                 assert_eq!(wrong, None, "OneWrongClockDecidesNothing");
-                let registered = self.hard.broker(broker).unwrap().registered;
+                let registered = self.replicated.broker(broker).unwrap().registered;
                 let knows = beat_reply.fenced || reached > registered;
                 assert!(knows, "UnfencedKnowsItself: {broker} at {reached}, not {registered}");
             }
@@ -519,8 +519,8 @@ impl World {
             self.oracle.given_up += 1;
             return;
         }
-        let now = self.hard.topic_by_id(id.topic).unwrap().partition(id.partition).unwrap();
-        let promised = now.min_isr(rules(&self.hard, &self.config, id).min_insync_replicas);
+        let now = self.replicated.topic_by_id(id.topic).unwrap().partition(id.partition).unwrap();
+        let promised = now.min_isr(rules(&self.replicated, &self.config, id).min_insync_replicas);
         let truth = self.oracle.truths.get_mut(&id).unwrap();
         let acked = truth.acked;
         assert!(has > acked, "AckedIsNeverLost: {id} is led with {} of {acked}", has - 1);
@@ -598,7 +598,7 @@ impl World {
     // Events.
 
     fn some_partition(&mut self) -> TopicPartition {
-        let all: Vec<TopicPartition> = partitions(&self.hard).map(|(id, _)| id).collect();
+        let all: Vec<TopicPartition> = partitions(&self.replicated).map(|(id, _)| id).collect();
         all[self.random.index(all.len())]
     }
 
@@ -649,7 +649,8 @@ impl World {
     /// Replays a failure known from other systems, with some steps left out. Chance alone combines
     /// these steps too rarely.
     fn mishap(&mut self, id: TopicPartition) {
-        let partition = self.hard.topic_by_id(id.topic).unwrap().partition(id.partition).unwrap();
+        let partition =
+            self.replicated.topic_by_id(id.topic).unwrap().partition(id.partition).unwrap();
         let Some(leader) = partition.leader.map(|leader| self.node_of(leader)) else { return };
         let others = partition.replicas.iter().filter(|one| Some(**one) != partition.leader);
         let others: Vec<usize> = others.map(|one| self.node_of(*one)).collect();
@@ -730,7 +731,7 @@ impl World {
     }
 
     fn reassign(&mut self, id: TopicPartition, change: impl FnOnce(&mut Vec<i32>)) {
-        let topic = self.hard.topic_by_id(id.topic).unwrap();
+        let topic = self.replicated.topic_by_id(id.topic).unwrap();
         let now = topic.partition(id.partition).unwrap();
         let mut replicas: Vec<i32> = now.replicas.iter().map(|one| one.0).collect();
         change(&mut replicas);
@@ -744,7 +745,7 @@ impl World {
 
     /// Everything goes well for a moment.
     fn round(&mut self) {
-        let ids: Vec<TopicPartition> = partitions(&self.hard).map(|(id, _)| id).collect();
+        let ids: Vec<TopicPartition> = partitions(&self.replicated).map(|(id, _)| id).collect();
         for at in 0..self.nodes.len() {
             self.look(at, true);
             self.beat(at);
@@ -770,14 +771,14 @@ impl World {
                 self.register(at);
             }
             self.round();
-            let ids: Vec<TopicPartition> = partitions(&self.hard).map(|(id, _)| id).collect();
+            let ids: Vec<TopicPartition> = partitions(&self.replicated).map(|(id, _)| id).collect();
             for id in ids {
                 (0..self.nodes.len()).for_each(|at| self.fetch(at, id));
                 (0..self.nodes.len()).for_each(|at| self.alter(at, id, true));
             }
             self.pass(300);
         }
-        for (id, partition) in partitions(&self.hard) {
+        for (id, partition) in partitions(&self.replicated) {
             if partition.isr.is_empty() && partition.last_leader.is_none() {
                 continue;
             }
@@ -795,7 +796,7 @@ impl World {
             assert_eq!(&read, record, "ReplayIsState");
             Controller::apply(&mut again, Offset::new(at), &read);
         }
-        assert_eq!(again, self.hard, "ReplayIsState");
+        assert_eq!(again, self.replicated, "ReplayIsState");
         let end = Offset::new(self.log.len() as u64);
         let (restored, offset) = snapshot::decode(&snapshot::encode(&again, end)).unwrap();
         assert_eq!((restored, offset), (again, end), "ReplayIsState");

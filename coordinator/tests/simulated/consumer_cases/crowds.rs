@@ -20,13 +20,13 @@ const LONG: usize = 32_000;
 const FEW: usize = DEPARTURE_BYTES_MAX / (3 * LONG);
 
 pub fn bytes(fixture: &Fixture) -> usize {
-    Groups::sizes(&fixture.g.hard, &fixture.g.soft, std::ops::Bound::Unbounded)
+    Groups::sizes(&fixture.g.replicated, &fixture.g.soft, std::ops::Bound::Unbounded)
         .map(|(_, bytes)| bytes)
         .sum()
 }
 
 fn group<'d>(fixture: &'d Fixture, name: &str) -> &'d ConsumerGroup {
-    match fixture.g.hard.groups.get(name) {
+    match fixture.g.replicated.groups.get(name) {
         Some(Group::Consumer(group)) => group,
         _ => panic!("no consumer group"),
     }
@@ -98,7 +98,7 @@ fn classic_members_vote_among_the_protocols_that_all_of_them_speak() {
         assert_eq!(joined.generation.is_ok(), joins, "{names}");
     }
     fixture.beat(living("new", LEAVE_EPOCH)).expect("it leaves");
-    let Some(Group::Classic(Some(value))) = fixture.g.hard.groups.get("g") else {
+    let Some(Group::Classic(Some(value))) = fixture.g.replicated.groups.get("g") else {
         panic!("another kind")
     };
     assert_eq!(value.protocol.as_deref(), Some("b"));
@@ -194,7 +194,9 @@ fn a_member_that_takes_another_s_place_leaves_no_pattern_behind() {
     f.beat(Beat { epoch: consumer::AWAY_EPOCH, ..fixed("a") }).unwrap();
     f.beat(Beat { pattern: Some("u.*".into()), ..joining("b") }).unwrap();
     f.beat(fixed("b")).unwrap();
-    let Some(Group::Consumer(group)) = f.g.hard.groups.get("g") else { panic!("no such group") };
+    let Some(Group::Consumer(group)) = f.g.replicated.groups.get("g") else {
+        panic!("no such group")
+    };
     assert_eq!(group.pattern_texts().count(), 0);
 }
 
@@ -217,7 +219,7 @@ fn each_protocol_of_a_member_is_charged() {
     let mut f = Fixture::new();
     let protocols = (0..100).map(|n| Protocol { name: n.to_string(), metadata: Vec::new() });
     let join = Join { protocols: protocols.collect(), takes_member_id: false, ..consumer() };
-    let charged = Groups::growth(&f.g.hard, &f.g.soft, &Request::Join(join.clone()));
+    let charged = Groups::growth(&f.g.replicated, &f.g.soft, &Request::Join(join.clone()));
     f.g.join(join);
     assert!(charged.min(bytes(&f)) > 100 * 200);
 }
@@ -264,7 +266,7 @@ fn a_string_that_a_heartbeat_omits_pays_for_no_other() {
     let topics = View::default();
     let request = ConsumerHeartbeat { group: "g".into(), beat: beat.clone(), topics };
     let request = Request::ConsumerHeartbeat(request.into());
-    let (before, charged) = (bytes(&f), Groups::growth(&f.g.hard, &f.g.soft, &request));
+    let (before, charged) = (bytes(&f), Groups::growth(&f.g.replicated, &f.g.soft, &request));
     f.beat(beat).unwrap();
     assert!((LONG..=charged).contains(&(bytes(&f) - before)));
 }
@@ -338,7 +340,7 @@ fn a_list_that_members_share_counts_for_each_and_is_described_only_so_often() {
         let request =
             ConsumerHeartbeat { group: "g".into(), beat: beat.clone(), topics: View::default() };
         let charged =
-            Groups::growth(&f.g.hard, &f.g.soft, &Request::ConsumerHeartbeat(request.into()));
+            Groups::growth(&f.g.replicated, &f.g.soft, &Request::ConsumerHeartbeat(request.into()));
         let before = bytes(&f);
         f.beat(beat).unwrap();
         assert!((LIST..=charged).contains(&(bytes(&f) - before)));
@@ -367,7 +369,7 @@ fn a_description_stops_at_its_limit() {
 fn a_long_group_name_counts_for_each_member_and_offset() {
     let (mut f, group) = (Fixture::new(), "g".repeat(LONG));
     let mut grows = |request: Request, least: usize| {
-        let (before, charged) = (bytes(&f), Groups::growth(&f.g.hard, &f.g.soft, &request));
+        let (before, charged) = (bytes(&f), Groups::growth(&f.g.replicated, &f.g.soft, &request));
         f.g.ask(request);
         assert!(charged.min(bytes(&f) - before) >= least * (LONG - 255));
     };
@@ -424,10 +426,10 @@ fn a_heartbeat_pays_for_the_topics_that_its_expression_has_come_to_match() {
     let topics = f.topics.view();
     let request = ConsumerHeartbeat { group: "g".into(), beat: beat.clone(), topics };
     let request = Request::ConsumerHeartbeat(request.into());
-    let (before, charged) = (bytes(&f), Groups::growth(&f.g.hard, &f.g.soft, &request));
+    let (before, charged) = (bytes(&f), Groups::growth(&f.g.replicated, &f.g.soft, &request));
     f.beat(beat).unwrap();
     assert!((50_000..=charged).contains(&(bytes(&f) - before)), "{charged}");
-    assert_eq!(Groups::growth(&f.g.hard, &f.g.soft, &request), 0, "it pays once");
+    assert_eq!(Groups::growth(&f.g.replicated, &f.g.soft, &request), 0, "it pays once");
 }
 
 #[test]
@@ -614,7 +616,7 @@ fn a_request_that_has_waited_pays_for_the_topics_that_came_meanwhile() {
         f.topics.set("late", 1_000);
         f.see();
         f.g.pass_ms(2_000);
-        let (before, charged) = (bytes(&f), Groups::growth(&f.g.hard, &f.g.soft, &request));
+        let (before, charged) = (bytes(&f), Groups::growth(&f.g.replicated, &f.g.soft, &request));
         f.g.ask(request);
         assert!((50_000..=charged).contains(&(bytes(&f) - before)), "{charged}");
     }
@@ -688,7 +690,7 @@ fn the_names_that_expressions_match_count_with_their_length() {
     for n in 0..GROUP_MAX.patterns {
         f.beat(matching(&n.to_string(), &format!("x.*|{n}"))).unwrap();
     }
-    let (counted, real) = (bytes(&f), crate::heap::freed_by(f.g.hard));
+    let (counted, real) = (bytes(&f), crate::heap::freed_by(f.g.replicated));
     assert!(real <= counted, "{real} bytes count for {counted}");
 }
 
@@ -709,7 +711,7 @@ fn matches_that_had_no_room_are_charged_when_they_get_some() {
         let request = Request::ConsumerHeartbeat(
             ConsumerHeartbeat { group: "g".into(), beat, topics }.into(),
         );
-        let allowed = bytes(&f) + Groups::growth(&f.g.hard, &f.g.soft, &request);
+        let allowed = bytes(&f) + Groups::growth(&f.g.replicated, &f.g.soft, &request);
         f.g.now(request);
         assert!(bytes(&f) <= allowed, "{} bytes for {allowed}", bytes(&f));
         assert_eq!(group(&f, "g").patterns().names, if topics_change { 200 } else { 0 });
@@ -750,7 +752,8 @@ fn a_conversion_is_charged_for_the_partitions_that_members_claim() {
     f.g.join(claiming(5_000));
     let asked =
         ConsumerHeartbeat { group: "g".into(), beat: joining("a"), topics: f.topics.view() };
-    let charged = Groups::growth(&f.g.hard, &f.g.soft, &Request::ConsumerHeartbeat(asked.into()));
+    let charged =
+        Groups::growth(&f.g.replicated, &f.g.soft, &Request::ConsumerHeartbeat(asked.into()));
     let before = bytes(&f);
     f.beat(joining("a")).unwrap();
     assert!((2_000_000..=charged).contains(&(bytes(&f) - before)));
@@ -764,7 +767,7 @@ fn a_join_pays_nothing_for_matches_that_it_may_not_see() {
         let topics = topics.limited_to(Some(Arc::new(|_, name| name == "t")));
         f.topics.set("theirs", 10_000);
         let asked = ConsumerHeartbeat { group: "g".into(), beat: matching("a", "t.*"), topics };
-        Groups::growth(&f.g.hard, &f.g.soft, &Request::ConsumerHeartbeat(asked.into()))
+        Groups::growth(&f.g.replicated, &f.g.soft, &Request::ConsumerHeartbeat(asked.into()))
     });
     assert_eq!(charges[0], charges[1]);
 }

@@ -105,7 +105,7 @@ impl Alone {
 
     pub fn expire(&mut self) {
         let seen = Observed {
-            hard: &self.cluster,
+            replicated: &self.cluster,
             config: &self.config,
             at: moment(&self.random, self.now),
         };
@@ -118,7 +118,7 @@ impl Alone {
     /// One decision: on a request with its token, or on what is due.
     pub fn turn(&mut self, request: Option<(Token, Request)>) -> Outcome<Controller> {
         let (mut out, at) = (Outcome::default(), moment(&self.random, self.now));
-        let seen = Observed { hard: &self.cluster, config: &self.config, at };
+        let seen = Observed { replicated: &self.cluster, config: &self.config, at };
         match request {
             Some((from, request)) => {
                 Controller::decide(seen, &mut self.soft, from, request, &mut out)
@@ -146,7 +146,7 @@ impl Alone {
     pub fn ask_for_records(&mut self, request: Request) -> (Reply, Vec<Record>) {
         let mut out = Outcome::<Controller>::default();
         let at = moment(&self.random, self.now);
-        let seen = Observed { hard: &self.cluster, config: &self.config, at };
+        let seen = Observed { replicated: &self.cluster, config: &self.config, at };
         Controller::decide(seen, &mut self.soft, Token(9), request, &mut out);
         self.remember(&out.records);
         let mut replies = out.replies;

@@ -16,7 +16,7 @@ pub type Entry = (Option<Vec<u8>>, Option<Vec<u8>>);
 /// One machine whose log is a `Vec`, every record of which counts as committed at once.
 pub struct Alone {
     pub config: GroupConfig,
-    pub hard: Replicated,
+    pub replicated: Replicated,
     pub soft: Volatile,
     pub now: Instant,
     pub log: Vec<Entry>,
@@ -26,9 +26,10 @@ pub struct Alone {
 
 impl Alone {
     pub fn new(config: GroupConfig) -> Alone {
-        let (hard, soft) = Default::default();
+        let (replicated, soft) = Default::default();
         let (log, replies) = Default::default();
-        let mut alone = Alone { config, hard, soft, now: Instant::ZERO, log, replies, next: 0 };
+        let mut alone =
+            Alone { config, replicated, soft, now: Instant::ZERO, log, replies, next: 0 };
         alone.act(Groups::begin);
         alone
     }
@@ -39,7 +40,7 @@ impl Alone {
     ) {
         let mut out = Outcome::default();
         let at = self.at();
-        let seen = Observed { hard: &self.hard, config: &self.config, at };
+        let seen = Observed { replicated: &self.replicated, config: &self.config, at };
         act(seen, &mut self.soft, &mut out);
         let first = self.log.len();
         for record in out.records {
@@ -47,7 +48,7 @@ impl Alone {
             let (key, value) = record.store();
             let read = Stored::load(key.as_deref(), value.as_deref()).unwrap();
             assert_eq!(record, read);
-            Groups::apply(&mut self.hard, Offset::new(self.log.len() as u64), &record);
+            Groups::apply(&mut self.replicated, Offset::new(self.log.len() as u64), &record);
             self.log.push((key, value));
         }
         let parts = self.log[first..].iter().flat_map(|(key, value)| key.iter().chain(value));
@@ -98,10 +99,10 @@ impl Alone {
 
     /// Another machine takes over, with the log alone. Waiting members are not answered.
     pub fn fail_over(&mut self) {
-        (self.hard, self.soft) = Default::default();
+        (self.replicated, self.soft) = Default::default();
         for (at, (key, value)) in self.log.iter().enumerate() {
             let record = Stored::load(key.as_deref(), value.as_deref()).unwrap();
-            Groups::apply(&mut self.hard, Offset::new(at as u64), &record);
+            Groups::apply(&mut self.replicated, Offset::new(at as u64), &record);
         }
         self.act(Groups::begin);
     }

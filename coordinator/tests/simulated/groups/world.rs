@@ -95,7 +95,7 @@ struct Node {
     committed: usize,
     /// The state of the log below `committed`.
     durable: Replicated,
-    hard: Replicated,
+    replicated: Replicated,
     soft: Volatile,
     held: Vec<(usize, Token, Reply)>,
     asked: BTreeMap<Token, Option<Asked>>,
@@ -177,14 +177,14 @@ impl World {
             }
             world.on_event(event);
             let (leader, clients) = (&world.nodes[world.leader()], &world.clients);
-            if let Some(group) = leader.hard.groups.get("g") {
+            if let Some(group) = leader.replicated.groups.get("g") {
                 checker::one_owner(clients, |client, at| checker::may_commit(group, client, at));
             }
             if let (Members::Consumer, Some(group)) = (members, consumer_group(&leader.durable)) {
                 checker::one_owner(clients, |client, _| group.member(&client.id).is_some());
             }
         }
-        let group = world.nodes[world.leader()].hard.groups.get("g");
+        let group = world.nodes[world.leader()].replicated.groups.get("g");
         checker::everyone_is_served(members, group, &world.clients, &world.topics);
         world.checker.counts
     }
@@ -311,7 +311,7 @@ impl World {
         let node = &mut self.nodes[at];
         let mut out = Outcome::default();
         act(
-            Observed { hard: &node.hard, config: &self.config, at: moment },
+            Observed { replicated: &node.replicated, config: &self.config, at: moment },
             &mut node.soft,
             &mut out,
         );
@@ -320,9 +320,9 @@ impl World {
         if leads {
             out.records.iter().for_each(|record| self.checker.on_record(self.now, record));
         }
-        let before = node.hard.groups.get("g").map(Group::type_name);
+        let before = node.replicated.groups.get("g").map(Group::type_name);
         out.records.iter().for_each(|record| node.append(record));
-        let after = node.hard.groups.get("g").map(Group::type_name);
+        let after = node.replicated.groups.get("g").map(Group::type_name);
         let has_members = node.log.len() > 4;
         match (before, after) {
             (Some("classic"), Some("consumer")) if leads && has_members => {
@@ -381,7 +381,7 @@ impl World {
 
     /// Another node takes over with some of the log: all that is committed, and perhaps more.
     fn take_over(&mut self, log: Vec<Entry>) {
-        let (hard, soft) = Default::default();
+        let (replicated, soft) = Default::default();
         let mut node = Node {
             up: true,
             ready_at: self.now + self.random.below(300),
@@ -389,7 +389,7 @@ impl World {
             log: Vec::new(),
             batches: Vec::new(),
             durable: Replicated::default(),
-            hard,
+            replicated,
             soft,
             held: Vec::new(),
             asked: BTreeMap::new(),
@@ -398,9 +398,12 @@ impl World {
             let record: Record = Stored::load(key.as_deref(), value.as_deref()).expect("ours");
             node.append(&record);
         }
-        node.durable = node.hard.clone();
+        node.durable = node.replicated.clone();
         if let Some(old) = self.nodes.last() {
-            assert!(consumer_group(&old.durable) == consumer_group(&node.hard), "ReplayIsState");
+            assert!(
+                consumer_group(&old.durable) == consumer_group(&node.replicated),
+                "ReplayIsState"
+            );
         }
         self.nodes.push(node);
         let leader = self.leader();
@@ -489,7 +492,7 @@ impl World {
     /// Delivers a heartbeat that its client gave up. It must be older than the member's previous
     /// epoch, because the protocol cannot order newer ones.
     fn deliver_stray(&mut self) {
-        let Some(group) = consumer_group(&self.nodes[self.leader()].hard) else { return };
+        let Some(group) = consumer_group(&self.nodes[self.leader()].replicated) else { return };
         let is_old = |beat: &Beat| {
             let ahead = |client: &Client| client.id == beat.member && beat.epoch + 1 < client.epoch;
             beat.epoch > JOIN_EPOCH
@@ -544,7 +547,7 @@ impl Node {
     fn append(&mut self, record: &Record) {
         let (key, value) = record.store();
         let read: Record = Stored::load(key.as_deref(), value.as_deref()).expect("ours");
-        Groups::apply(&mut self.hard, Offset::new(self.log.len() as u64), &read);
+        Groups::apply(&mut self.replicated, Offset::new(self.log.len() as u64), &read);
         self.log.push((key, value));
     }
 }
@@ -560,8 +563,8 @@ fn compacted(log: Vec<Entry>, part: usize, tombstones: bool) -> Vec<Entry> {
     log.into_iter().enumerate().filter(stays).map(|(_, entry)| entry).collect()
 }
 
-fn consumer_group(hard: &Replicated) -> Option<&ConsumerGroup> {
-    match hard.groups.get("g")? {
+fn consumer_group(replicated: &Replicated) -> Option<&ConsumerGroup> {
+    match replicated.groups.get("g")? {
         Group::Consumer(group) => Some(group),
         Group::Classic(_) => None,
     }

@@ -15,7 +15,7 @@ type Entry = (Option<Vec<u8>>, Option<Vec<u8>>);
 /// One machine whose log is a `Vec`, every record of which counts as committed at once.
 pub struct Alone {
     pub config: TransactionConfig,
-    pub hard: Replicated,
+    pub replicated: Replicated,
     pub soft: Volatile,
     pub now: Instant,
     pub log: Vec<Entry>,
@@ -34,7 +34,7 @@ impl Alone {
     pub fn new(config: TransactionConfig) -> Alone {
         let mut alone = Alone {
             config,
-            hard: Replicated::default(),
+            replicated: Replicated::default(),
             soft: Volatile::default(),
             now: Instant::ZERO,
             log: Vec::new(),
@@ -54,13 +54,17 @@ impl Alone {
         let mut out = Outcome::default();
         let wall = Timestamp(1_000_000 + (self.now.nanos() / 1_000_000) as i64);
         let at = Moment { now: self.now, wall, ages_by: wall, random: [1, 2] };
-        act(Observed { hard: &self.hard, config: &self.config, at }, &mut self.soft, &mut out);
+        act(
+            Observed { replicated: &self.replicated, config: &self.config, at },
+            &mut self.soft,
+            &mut out,
+        );
         for record in out.records {
             // Encode the record, as a reload would read it.
             let (key, value) = record.store();
             let read = Stored::load(key.as_deref(), value.as_deref()).unwrap();
             assert_eq!(record, read);
-            Transactions::apply(&mut self.hard, Offset::new(self.log.len() as u64), &read);
+            Transactions::apply(&mut self.replicated, Offset::new(self.log.len() as u64), &read);
             self.log.push((key, value));
         }
         self.effects.extend(out.effects);
@@ -85,10 +89,10 @@ impl Alone {
 
     /// Another machine takes over, with the log alone.
     pub fn fail_over(&mut self) {
-        (self.hard, self.soft) = Default::default();
+        (self.replicated, self.soft) = Default::default();
         for (at, (key, value)) in self.log.iter().enumerate() {
             let record = Stored::load(key.as_deref(), value.as_deref()).unwrap();
-            Transactions::apply(&mut self.hard, Offset::new(at as u64), &record);
+            Transactions::apply(&mut self.replicated, Offset::new(at as u64), &record);
         }
         self.act(Transactions::begin);
     }

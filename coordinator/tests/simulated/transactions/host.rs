@@ -30,7 +30,7 @@ pub struct Host<M: Machine> {
     pub epoch: i32,
     pub log: Vec<Entry>,
     pub committed: usize,
-    pub hard: M::Replicated,
+    pub replicated: M::Replicated,
     pub soft: M::Volatile,
     pub ledger: Ledger,
     held: Vec<(usize, Out<M>)>,
@@ -47,7 +47,7 @@ impl<M: Machine> Host<M> {
             epoch,
             committed: log.len(),
             log: Vec::new(),
-            hard: M::Replicated::default(),
+            replicated: M::Replicated::default(),
             soft: M::Volatile::default(),
             ledger: Ledger::default(),
             held: Vec::new(),
@@ -62,16 +62,17 @@ impl<M: Machine> Host<M> {
         let load = |key: &Bytes, value: &Bytes| M::Record::load(key.as_deref(), value.as_deref());
         let applied = match &entry {
             Entry::Plain(key, value) => {
-                load(key, value).map(|record| M::apply(&mut self.hard, at, &record))
+                load(key, value).map(|record| M::apply(&mut self.replicated, at, &record))
             }
             Entry::Pending(producer, key, value) => {
                 self.ledger.begin(*producer);
                 let record = load(key, value);
-                record.map(|record| M::apply_pending(&mut self.hard, at, producer.id, &record))
+                record
+                    .map(|record| M::apply_pending(&mut self.replicated, at, producer.id, &record))
             }
             Entry::End(mark) => {
                 self.ledger.mark(*mark).expect("it was written");
-                M::apply_end(&mut self.hard, mark.producer.id, mark.commit);
+                M::apply_end(&mut self.replicated, mark.producer.id, mark.commit);
                 Ok(())
             }
         };
@@ -90,7 +91,7 @@ impl<M: Machine> Host<M> {
         act: impl FnOnce(Observed<'_, M>, &mut M::Volatile, &mut Outcome<M>),
     ) -> Vec<Out<M>> {
         let mut out = Outcome::default();
-        act(Observed { hard: &self.hard, config, at }, &mut self.soft, &mut out);
+        act(Observed { replicated: &self.replicated, config, at }, &mut self.soft, &mut out);
         for record in out.records {
             let (key, value) = record.store();
             self.append(match producer {

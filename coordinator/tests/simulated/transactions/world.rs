@@ -213,14 +213,14 @@ impl World {
         self.oracle.evaluate(&self.partitions, TASKS - usize::from(self.abandoned));
         let groups = self.groups.last().expect("one leads");
         let coordinator = self.coordinators.last().expect("one leads");
-        if (0..TASKS).any(|task| groups.hard.pending.has_group(&format!("g{task}"))) {
+        if (0..TASKS).any(|task| groups.replicated.pending.has_group(&format!("g{task}"))) {
             self.oracle.fail("NoHangingTransaction", "offsets are pending".into());
         }
         let open = |one: &&Arc<Transaction>| {
             one.state == State::Ongoing
                 || matches!(one.state.name(), "PrepareCommit" | "PrepareAbort")
         };
-        if let Some(open) = coordinator.hard.values().find(open) {
+        if let Some(open) = coordinator.replicated.values().find(open) {
             self.oracle.fail("NoHangingTransaction", format!("{open:?}"));
         }
     }
@@ -672,7 +672,7 @@ impl World {
                 self.depose(true, leader);
                 self.lead_transactions(log);
                 self.taken_over
-                    .extend(self.coordinators[leader + 1].hard.values().map(|one| one.state));
+                    .extend(self.coordinators[leader + 1].replicated.values().map(|one| one.state));
             }
             45..60 => {
                 self.failovers += 1;

@@ -49,7 +49,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The controller and its state.
 pub struct Decider {
-    hard: RefCell<Cluster>,
+    replicated: RefCell<Cluster>,
     soft: RefCell<Volatile>,
     image: RefCell<Arc<Image>>,
     /// Raised to the offset of the newest image.
@@ -64,14 +64,14 @@ impl Decider {
         let wall = env.wall();
         let at = Moment { now: env.now(), wall, ages_by: wall, random };
         let mut out = Outcome::default();
-        let mut hard = self.hard.borrow_mut();
-        let seen = Observed { hard: &*hard, config: &config, at };
+        let mut replicated = self.replicated.borrow_mut();
+        let seen = Observed { replicated: &*replicated, config: &config, at };
         Controller::decide(seen, &mut self.soft.borrow_mut(), Token(0), request, &mut out);
         let at = Offset::new(self.offset.value());
-        out.records.iter().for_each(|record| hard.apply(at, record));
-        let image = Image::new(hard.clone(), at.plus(1), None);
+        out.records.iter().for_each(|record| replicated.apply(at, record));
+        let image = Image::new(replicated.clone(), at.plus(1), None);
         *self.image.borrow_mut() = Arc::new(image);
-        drop(hard);
+        drop(replicated);
         self.offset.raise(at.value() + 1);
         (out.replies.remove(0).1, at.plus(1))
     }
@@ -117,7 +117,7 @@ impl World {
             machines,
             env: sim.node().env(),
             decider: Rc::new(Decider {
-                hard: RefCell::default(),
+                replicated: RefCell::default(),
                 soft: RefCell::default(),
                 image: RefCell::new(Arc::new(Image::empty())),
                 offset: Watch::new(0),

@@ -62,14 +62,15 @@ impl World {
         let node = &self.nodes[at];
         let (Some(epoch), true) = (node.epoch, node.is_member()) else { return };
         let broker = node.id;
-        let counts = usize::from(stood(&self.hard, id, broker));
+        let counts = usize::from(stood(&self.replicated, id, broker));
         self.oracle.truths.entry(id).or_default().losses += counts;
         let are_gone = self.random.one_in(3);
         let reply =
             self.ask(Request::LostReplicas { broker, epoch, partitions: vec![id], are_gone });
         let Reply::LostReplicas(replaced) = reply else { panic!("{reply:?}") };
         if replaced.is_ok_and(|replaced| are_gone || replaced.contains(&id)) {
-            let now = self.hard.topic_by_id(id.topic).unwrap().partition(id.partition).unwrap();
+            let now =
+                self.replicated.topic_by_id(id.topic).unwrap().partition(id.partition).unwrap();
             let is_kept = standing(now).any(|one| one != broker);
             assert!(
                 !standing(now).any(|one| one == broker),
@@ -89,14 +90,14 @@ impl World {
 
     /// An operator does something.
     pub(super) fn operate(&mut self, at: usize, id: TopicPartition) {
-        let topic = self.hard.topic_by_id(id.topic).unwrap().name.to_string();
+        let topic = self.replicated.topic_by_id(id.topic).unwrap().name.to_string();
         let partition = id.partition;
         let request = match self.random.index(15) {
             0..5 => {
                 let mut all: Vec<BrokerId> = (1..=BROKERS).map(BrokerId).collect();
                 let by = self.random.index(all.len());
                 all.rotate_left(by);
-                let unregistered = |one: &BrokerId| self.hard.broker(*one).is_none();
+                let unregistered = |one: &BrokerId| self.replicated.broker(*one).is_none();
                 if all.iter().any(unregistered) {
                     return;
                 }
@@ -124,9 +125,11 @@ impl World {
             }
             11 => {
                 // A leader's device was full, in this leader epoch or the previous one.
-                let now = self.hard.topic_by_id(id.topic).unwrap().partition(partition).unwrap();
+                let now =
+                    self.replicated.topic_by_id(id.topic).unwrap().partition(partition).unwrap();
                 let Some(broker) = now.leader else { return };
-                let epoch = self.hard.broker(broker).map(|known| known.epoch).unwrap_or_default();
+                let epoch =
+                    self.replicated.broker(broker).map(|known| known.epoch).unwrap_or_default();
                 let leadership = LeaderEpoch(now.leader_epoch.0 - self.random.index(2) as i32);
                 Request::BumpLeaderEpoch { broker, epoch, partitions: vec![(id, leadership)] }
             }
@@ -147,7 +150,7 @@ impl World {
                 // A broker that is unregistered counts as lost.
                 let broker = self.nodes[at].id;
                 for (id, truth) in &mut self.oracle.truths {
-                    truth.losses += usize::from(stood(&self.hard, *id, broker));
+                    truth.losses += usize::from(stood(&self.replicated, *id, broker));
                 }
                 Request::UnregisterBroker { broker: self.nodes[at].id }
             }
