@@ -1,6 +1,6 @@
 //! The controller: the machine that owns the cluster's metadata.
 //!
-//! Its replicated state is a [`Cluster`] and its records are [`Record`]s. Its soft state is the time of
+//! Its replicated state is a [`Cluster`] and its records are [`Record`]s. Its volatile state is the time of
 //! the last contact with each broker, and its last [`Report`] ([`Volatile`]). Rules and messages follow Kafka's controller
 //! (`ReplicationControlManager`, `ClusterControlManager`, `BrokerHeartbeatManager`,
 //! `ConfigurationControlManager`, `ControllerApis`). Refusals are domain values that `net` maps to
@@ -85,24 +85,25 @@ impl Machine for Controller {
 
     fn decide(
         seen: Observed<'_, Self>,
-        soft: &mut Volatile,
+        volatile: &mut Volatile,
         from: Token,
         request: Request,
         out: &mut Outcome<Self>,
     ) {
-        soft.begin(seen);
+        volatile.begin(seen);
         let records = &mut out.records;
         let reply = match request {
             Request::RegisterBroker(registration) => {
                 let task = Task::Register(from, Box::new(registration));
-                return step(seen, soft, (task, Cursor::default()), out);
+                return step(seen, volatile, (task, Cursor::default()), out);
             }
             Request::Heartbeat(heartbeat) => {
                 configs::publish_minimum(seen, records);
-                Reply::Heartbeat(liveness::heartbeat(seen, soft, heartbeat, records))
+                Reply::Heartbeat(liveness::heartbeat(seen, volatile, heartbeat, records))
             }
             Request::AlterPartitions { broker, epoch, partitions } => {
-                let altered = isr::alter(seen, &soft.reports, broker, epoch, partitions, records);
+                let altered =
+                    isr::alter(seen, &volatile.reports, broker, epoch, partitions, records);
                 Reply::AlteredPartitions(altered)
             }
             Request::BumpLeaderEpoch { broker, epoch, partitions } => Reply::BumpLeaderEpoch(
@@ -112,7 +113,7 @@ impl Machine for Controller {
                 Reply::LostReplicas(isr::lose(seen, (broker, epoch), partitions, are_gone, records))
             }
             Request::ElectLeaders { kind, partitions } => {
-                let elected = elections::elect(seen, &soft.reports, kind, partitions, records);
+                let elected = elections::elect(seen, &volatile.reports, kind, partitions, records);
                 Reply::ElectedLeaders(elected)
             }
             Request::AlterReassignments { partitions, keep_factor } => {
@@ -120,13 +121,18 @@ impl Machine for Controller {
                 Reply::AlteredReassignments(altered)
             }
             Request::UnregisterBroker { broker } => {
-                return step(seen, soft, (Task::Unregister(from, broker), Cursor::default()), out);
+                return step(
+                    seen,
+                    volatile,
+                    (Task::Unregister(from, broker), Cursor::default()),
+                    out,
+                );
             }
             Request::UpdateFeatures { updates, validate_only } => {
                 Reply::UpdatedFeatures(features::update(seen, updates, validate_only, records))
             }
             Request::CreateTopics { topics, validate_only, .. } => Reply::CreatedTopics(
-                topics::create(seen, &mut soft.position, topics, validate_only, records),
+                topics::create(seen, &mut volatile.position, topics, validate_only, records),
             ),
             Request::DeleteTopics { topics } => {
                 Reply::DeletedTopics(topics::delete(seen, topics, records))
@@ -141,14 +147,18 @@ impl Machine for Controller {
                 Reply::AlteredConfigs(configs::alter_groups(seen, groups, validate_only, records))
             }
             Request::AlterAccess { edits, validate_only } => {
-                soft.plan_token_sweep(seen);
+                volatile.plan_token_sweep(seen);
                 Reply::AlteredAccess(access::alter(seen, edits, validate_only, records))
             }
-            Request::AlterLink { name, change } => {
-                Reply::AlteredLink(links::alter(seen, &mut soft.position, name, change, records))
-            }
+            Request::AlterLink { name, change } => Reply::AlteredLink(links::alter(
+                seen,
+                &mut volatile.position,
+                name,
+                change,
+                records,
+            )),
             Request::AlterTier(change) => {
-                Reply::AlteredTier(tiers::alter(seen, &mut soft.position, *change, records))
+                Reply::AlteredTier(tiers::alter(seen, &mut volatile.position, *change, records))
             }
             Request::AllocateProducerIds { broker, epoch } => Reply::AllocatedProducerIds(
                 producer_ids::allocate(seen.replicated, broker, epoch, records),
@@ -159,36 +169,36 @@ impl Machine for Controller {
             }
         };
         if !out.records.is_empty() {
-            soft.plan_rebalance(seen);
+            volatile.plan_rebalance(seen);
         }
         if matches!(reply, Reply::Heartbeat(_)) && seen.config.session_timeout.is_none() {
             // A standalone broker is ready only when it leads everything.
-            soft.sweeps.hold(from, reply);
-            return out.replies.extend(soft.sweeps.release());
+            volatile.sweeps.hold(from, reply);
+            return out.replies.extend(volatile.sweeps.release());
         }
         out.reply(from, reply);
     }
 
     /// Only a broker's own requests concern its session.
-    fn changes_soft(request: &Request) -> bool {
+    fn changes_volatile(request: &Request) -> bool {
         use Request::{Heartbeat, RegisterBroker, UnregisterBroker};
         matches!(request, RegisterBroker(_) | Heartbeat(_) | UnregisterBroker { .. })
     }
 
-    fn expire(seen: Observed<'_, Self>, soft: &mut Volatile, out: &mut Outcome<Self>) {
+    fn expire(seen: Observed<'_, Self>, volatile: &mut Volatile, out: &mut Outcome<Self>) {
         // All dead brokers are excluded first, so that none of them inherits from another.
-        if !liveness::expire(seen, soft, &mut out.records)
-            && let Some(sweep) = soft.sweeps.next()
+        if !liveness::expire(seen, volatile, &mut out.records)
+            && let Some(sweep) = volatile.sweeps.next()
         {
-            step(seen, soft, sweep, out);
+            step(seen, volatile, sweep, out);
         }
         if !out.records.is_empty() {
-            soft.plan_rebalance(seen);
+            volatile.plan_rebalance(seen);
         }
     }
 
-    fn deadline(soft: &Volatile) -> Option<Instant> {
-        soft.deadline()
+    fn deadline(volatile: &Volatile) -> Option<Instant> {
+        volatile.deadline()
     }
 
     fn apply(replicated: &mut Cluster, at: Offset, record: &Record) {
@@ -199,7 +209,7 @@ impl Machine for Controller {
 /// Takes the next step of a sweep.
 fn step(
     seen: Observed<'_, Controller>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     (task, from): (Task, Cursor),
     out: &mut Outcome<Controller>,
 ) {
@@ -207,28 +217,28 @@ fn step(
     let unfenced =
         |id| seen.replicated.broker(id).filter(|it| !it.fenced).expect("else it was cancelled");
     match task {
-        Task::Fence(id) => _ = liveness::fence(seen, soft, &from, unfenced(id), records),
-        Task::Stop(id) => _ = liveness::stop(seen, soft, &from, unfenced(id), records),
+        Task::Fence(id) => _ = liveness::fence(seen, volatile, &from, unfenced(id), records),
+        Task::Stop(id) => _ = liveness::stop(seen, volatile, &from, unfenced(id), records),
         Task::Register(token, registration) => {
-            let done = brokers::register(seen, soft, (token, &from), *registration, records);
+            let done = brokers::register(seen, volatile, (token, &from), *registration, records);
             out.replies.extend(done.transpose().map(|it| (token, Reply::Registered(it))));
         }
         Task::Unregister(token, id) => {
-            let done = brokers::unregister(seen, soft, (token, &from), id, records);
+            let done = brokers::unregister(seen, volatile, (token, &from), id, records);
             out.replies.extend(done.transpose().map(|it| (token, Reply::UnregisteredBroker(it))));
         }
         Task::Welcome(id) => {
-            soft.sweeps.resume_later(task, changes.welcome(&from, id, false));
-            out.replies.extend(soft.sweeps.release());
+            volatile.sweeps.resume_later(task, changes.welcome(&from, id, false));
+            out.replies.extend(volatile.sweeps.release());
         }
         Task::StepAside(id) => {
-            let rest = soft.reports.step_aside(seen, &from, id, &mut changes);
-            soft.sweeps.resume_later(task, rest);
+            let rest = volatile.reports.step_aside(seen, &from, id, &mut changes);
+            volatile.sweeps.resume_later(task, rest);
         }
-        Task::Rebalance => liveness::rebalance(seen, soft, &from, records),
+        Task::Rebalance => liveness::rebalance(seen, volatile, &from, records),
     }
     changes.record(&mut out.records);
     if !out.records.is_empty() {
-        soft.plan_rebalance(seen);
+        volatile.plan_rebalance(seen);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! One machine is one partition of `__consumer_offsets`. It holds the groups whose names hash there
 //! ([`hash::partition_of`]), in Kafka's record formats ([`records`]). The log stores a group's last
-//! assigned generation and its offsets. Joins in progress and session deadlines are soft state
+//! assigned generation and its offsets. Joins in progress and session deadlines are volatile state
 //! ([`classic`]). After a failover the members of the last assigned generation continue
 //! undisturbed, and the members restart any rebalance that was in progress. Groups of the consumer
 //! protocol (KIP-848) store their whole state ([`consumer`]). A live group can convert from one
@@ -147,12 +147,12 @@ impl Machine for Groups {
     type Record = Record;
     type Effect = Infallible;
 
-    fn begin(seen: Observed<'_, Groups>, soft: &mut Volatile, out: &mut Outcome<Groups>) {
-        let from = soft.taken_up.take();
+    fn begin(seen: Observed<'_, Groups>, volatile: &mut Volatile, out: &mut Outcome<Groups>) {
+        let from = volatile.taken_up.take();
         if from.is_none() {
-            soft.sweep.begin(seen.config, seen.at.now, &mut soft.timers);
-            share::members::take_up(seen, soft);
-            streams::heartbeat::take_up(seen, soft);
+            volatile.sweep.begin(seen.config, seen.at.now, &mut volatile.timers);
+            share::members::take_up(seen, volatile);
+            streams::heartbeat::take_up(seen, volatile);
         }
         let mut members = 0;
         let from = from.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -160,26 +160,26 @@ impl Machine for Groups {
             match group {
                 Group::Classic(Some(value)) if !value.members.is_empty() => {
                     let mut live = Live::from_value(value);
-                    let mut context = context(seen, name.clone(), &mut soft.timers, out);
+                    let mut context = context(seen, name.clone(), &mut volatile.timers, out);
                     live.take_up(&mut context, value.leader.is_some());
                     members += value.members.len() + live.members_bytes() / MEMBER_BYTES;
-                    soft.live.insert(name.clone(), live);
+                    volatile.live.insert(name.clone(), live);
                 }
                 Group::Classic(_) => {}
                 Group::Consumer(group) => {
                     members += group.members().len();
-                    consumers::take_up(seen, soft, name, group);
+                    consumers::take_up(seen, volatile, name, group);
                 }
             }
             if members >= TAKEN_UP_MAX {
-                soft.taken_up = Some(name.clone());
+                volatile.taken_up = Some(name.clone());
                 return;
             }
         }
     }
 
-    fn is_beginning(soft: &Volatile) -> bool {
-        soft.taken_up.is_some()
+    fn is_beginning(volatile: &Volatile) -> bool {
+        volatile.taken_up.is_some()
     }
 
     fn writes(request: &Request) -> bool {
@@ -207,7 +207,7 @@ impl Machine for Groups {
 
     fn decide(
         seen: Observed<'_, Groups>,
-        soft: &mut Volatile,
+        volatile: &mut Volatile,
         from: Token,
         request: Request,
         out: &mut Outcome<Groups>,
@@ -219,13 +219,15 @@ impl Machine for Groups {
             return out.reply(from, refusal);
         }
         let reply = match request {
-            Request::Share(request) => return share::decide(seen, soft, from, *request, out),
-            Request::Streams(request) => return streams::decide(seen, soft, from, *request, out),
-            Request::Join(join) => return decide_join(seen, soft, from, join, out),
-            Request::Sync(sync) => return decide_sync(seen, soft, from, sync, out),
-            Request::Heartbeat(beat) => return decide_heartbeat(seen, soft, from, beat, out),
+            Request::Share(request) => return share::decide(seen, volatile, from, *request, out),
+            Request::Streams(request) => {
+                return streams::decide(seen, volatile, from, *request, out);
+            }
+            Request::Join(join) => return decide_join(seen, volatile, from, join, out),
+            Request::Sync(sync) => return decide_sync(seen, volatile, from, sync, out),
+            Request::Heartbeat(beat) => return decide_heartbeat(seen, volatile, from, beat, out),
             Request::ConsumerHeartbeat(beat) => {
-                return consumers::decide_heartbeat(seen, soft, from, *beat, out);
+                return consumers::decide_heartbeat(seen, volatile, from, *beat, out);
             }
             Request::DescribeConsumers(names) => {
                 let describe = |name| consumers::describe(seen, name);
@@ -241,13 +243,13 @@ impl Machine for Groups {
                 let full = |name| (name, Err(GroupFault::AnswerFull));
                 Reply::ConsumersDescribed(until_full(names, describe, size, full))
             }
-            Request::Leave(leave) => Reply::Left(decide_leave(seen, soft, leave, out)),
+            Request::Leave(leave) => Reply::Left(decide_leave(seen, volatile, leave, out)),
             Request::CommitOffsets(commit) => {
-                soft.see(seen, commit.view.clone());
-                let name = soft.name(&commit.group);
-                let live = soft.live.get_mut(&*commit.group);
-                let mut context = context(seen, name, &mut soft.timers, out);
-                let topics = &soft.topics;
+                volatile.see(seen, commit.view.clone());
+                let name = volatile.name(&commit.group);
+                let live = volatile.live.get_mut(&*commit.group);
+                let mut context = context(seen, name, &mut volatile.timers, out);
+                let topics = &volatile.topics;
                 return offsets::commit::commit(
                     seen.replicated,
                     live,
@@ -258,8 +260,8 @@ impl Machine for Groups {
                 );
             }
             Request::FetchOffsets(groups) => {
-                groups.iter().for_each(|one| soft.see(seen, one.view.clone()));
-                let fetch = |one| offsets::fetch::fetch(seen.replicated, soft, one);
+                groups.iter().for_each(|one| volatile.see(seen, one.view.clone()));
+                let fetch = |one| offsets::fetch::fetch(seen.replicated, volatile, one);
                 let full = |one: FetchOffsets| Fetched {
                     group: one.group,
                     topics: Err(GroupFault::AnswerFull),
@@ -267,7 +269,7 @@ impl Machine for Groups {
                 Reply::Offsets(until_full(groups, fetch, Fetched::size, full))
             }
             Request::DeleteOffsets(delete) => {
-                let live = soft.live.get(&*delete.group);
+                let live = volatile.live.get(&*delete.group);
                 let named = check_name(&delete.group);
                 Reply::OffsetsDeleted(named.and_then(|()| {
                     let room = seen.config.records_bytes_max;
@@ -275,23 +277,23 @@ impl Machine for Groups {
                 }))
             }
             Request::Describe(names) => {
-                let describe = |name| describe::describe(seen.replicated, soft, name);
+                let describe = |name| describe::describe(seen.replicated, volatile, name);
                 let full = |name| describe::refused(name, GroupFault::AnswerFull);
                 Reply::Described(until_full(names, describe, Described::size, full))
             }
-            Request::List(list) => Reply::Listed(describe::list(seen.replicated, soft, &list)),
-            Request::Delete(names) => Reply::Deleted(decide_delete(seen, soft, names, out)),
+            Request::List(list) => Reply::Listed(describe::list(seen.replicated, volatile, &list)),
+            Request::Delete(names) => Reply::Deleted(decide_delete(seen, volatile, names, out)),
             Request::See(view) => {
-                soft.see(seen, view);
-                share::state::sweep_soon(seen, soft);
+                volatile.see(seen, view);
+                share::state::sweep_soon(seen, volatile);
                 Reply::Seen
             }
             Request::Patterns(view) => {
-                soft.see(seen, view);
-                Reply::Patterns(consumers::patterns(seen, soft))
+                volatile.see(seen, view);
+                Reply::Patterns(consumers::patterns(seen, volatile))
             }
             Request::Matches(matches) => {
-                soft.topics.on_look(matches);
+                volatile.topics.on_look(matches);
                 Reply::Seen
             }
             Request::ForgetTopics(mut topics, view) => {
@@ -299,10 +301,10 @@ impl Machine for Groups {
                 topics.retain(|it| {
                     seen.replicated.offsets.has_topic(it) || !seen.replicated.pending.is_empty()
                 });
-                soft.see(seen, view);
+                volatile.see(seen, view);
                 let at = (seen.at.wall, seen.at.now);
-                soft.sweep.forget(topics, at, &mut soft.timers);
-                share::state::sweep_soon(seen, soft);
+                volatile.sweep.forget(topics, at, &mut volatile.timers);
+                share::state::sweep_soon(seen, volatile);
                 Reply::Forgotten
             }
         };
@@ -310,33 +312,33 @@ impl Machine for Groups {
     }
 
     /// One alarm; the others stay due. Each may look at all members of its group, or fill a batch.
-    fn expire(seen: Observed<'_, Groups>, soft: &mut Volatile, out: &mut Outcome<Groups>) {
-        let Some(alarm) = soft.timers.due(seen.at.now) else { return };
+    fn expire(seen: Observed<'_, Groups>, volatile: &mut Volatile, out: &mut Outcome<Groups>) {
+        let Some(alarm) = volatile.timers.due(seen.at.now) else { return };
         let name = match &alarm {
-            Alarm::Sweep => return sweep::step(seen, soft, &mut out.records),
-            Alarm::Consumer(name) => return consumers::on_alarm(seen, soft, name, out),
-            Alarm::ShareSweep => return share::state::sweep(seen, soft, out),
+            Alarm::Sweep => return sweep::step(seen, volatile, &mut out.records),
+            Alarm::Consumer(name) => return consumers::on_alarm(seen, volatile, name, out),
+            Alarm::ShareSweep => return share::state::sweep(seen, volatile, out),
             Alarm::ShareSession(name, member) => {
-                return share::members::on_silence(seen, soft, (name, member), out);
+                return share::members::on_silence(seen, volatile, (name, member), out);
             }
             Alarm::StreamsMember(name, member) => {
-                return streams::heartbeat::on_timeout(seen, soft, (name, member), out);
+                return streams::heartbeat::on_timeout(seen, volatile, (name, member), out);
             }
             Alarm::Join(name) | Alarm::Sync(name) | Alarm::Session(name, _) => name.clone(),
         };
-        let Some(live) = soft.live.get_mut(&name) else { return };
-        let mut context = context(seen, name.clone(), &mut soft.timers, out);
+        let Some(live) = volatile.live.get_mut(&name) else { return };
+        let mut context = context(seen, name.clone(), &mut volatile.timers, out);
         match &alarm {
             Alarm::Join(_) => live.on_join_alarm(&mut context),
             Alarm::Sync(_) => live.on_sync_alarm(&mut context),
             Alarm::Session(_, member) => live.on_session_alarm(&mut context, member),
             _ => unreachable!("handled above"),
         }
-        soft.tidy(&name);
+        volatile.tidy(&name);
     }
 
-    fn deadline(soft: &Volatile) -> Option<Instant> {
-        soft.timers.first()
+    fn deadline(volatile: &Volatile) -> Option<Instant> {
+        volatile.timers.first()
     }
 
     fn apply(replicated: &mut Replicated, at: Offset, record: &Record) {
@@ -476,8 +478,8 @@ fn check_join(seen: Observed<'_, Groups>, join: &Join) -> Result<(), GroupFault>
 }
 
 /// Refuses a member if other members have used up the limit on metadata or on protocols.
-fn check_room(soft: &Volatile, join: &Join) -> Result<(), GroupFault> {
-    let Some(live) = soft.live.get(&*join.group) else { return Ok(()) };
+fn check_room(volatile: &Volatile, join: &Join) -> Result<(), GroupFault> {
+    let Some(live) = volatile.live.get(&*join.group) else { return Ok(()) };
     let others = live.members_bytes() - live.members().get(&*join.member).map_or(0, Member::bytes);
     let place = join.instance.as_deref().and_then(|instance| live.static_member(instance));
     let known = live.members().get(place.map_or(&*join.member, |id| &**id));
@@ -489,19 +491,19 @@ fn check_room(soft: &Volatile, join: &Join) -> Result<(), GroupFault> {
 
 fn decide_join(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     from: Token,
     mut join: Join,
     out: &mut Outcome<Groups>,
 ) {
-    soft.see(seen, std::mem::take(&mut join.topics));
+    volatile.see(seen, std::mem::take(&mut join.topics));
     // A consumer or streams group without members makes room for a classic one.
-    let (mut is_there, mut makes_room) = (soft.live.contains_key(&*join.group), Vec::new());
+    let (mut is_there, mut makes_room) = (volatile.live.contains_key(&*join.group), Vec::new());
     let found = seen.replicated.groups.find(&join.group);
-    let checked = check_join(seen, &join).and_then(|()| check_room(soft, &join));
+    let checked = check_join(seen, &join).and_then(|()| check_room(volatile, &join));
     match found {
         Some((name, Group::Consumer(group))) if group.members().len() > 0 && checked.is_ok() => {
-            let joined = consumers::decide_join(seen, soft, (name, group), join, out);
+            let joined = consumers::decide_join(seen, volatile, (name, group), join, out);
             return out.reply(from, Reply::Joined(joined));
         }
         Some((name, Group::Consumer(group))) => {
@@ -522,13 +524,13 @@ fn decide_join(
         return out
             .reply(from, Reply::Joined(Joined { member: join.member, generation: Err(why) }));
     }
-    let name = soft.name(&join.group);
-    let live = soft.live.entry(name.clone()).or_insert_with(|| match found {
+    let name = volatile.name(&join.group);
+    let live = volatile.live.entry(name.clone()).or_insert_with(|| match found {
         Some((_, Group::Classic(Some(value)))) => Live::from_value(value),
         _ => Live::new(seen.at.wall),
     });
     let before = out.records.len();
-    let mut context = context(seen, name.clone(), &mut soft.timers, out);
+    let mut context = context(seen, name.clone(), &mut volatile.timers, out);
     live.join(&mut context, from, join);
     if !is_there && !live.is_over() {
         if context.out.records.len() == before {
@@ -537,27 +539,27 @@ fn decide_join(
         }
         context.out.records.splice(before..before, makes_room);
     }
-    soft.tidy(&name);
+    volatile.tidy(&name);
 }
 
 fn decide_sync(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     from: Token,
     mut sync: Sync,
     out: &mut Outcome<Groups>,
 ) {
-    soft.see(seen, std::mem::take(&mut sync.topics));
+    volatile.see(seen, std::mem::take(&mut sync.topics));
     if let Some(found) = consumers::find(seen.replicated, &sync.group) {
-        return out.reply(from, Reply::Synced(consumers::decide_sync(seen, soft, found, sync)));
+        return out.reply(from, Reply::Synced(consumers::decide_sync(seen, volatile, found, sync)));
     }
-    let name = soft.name(&sync.group);
+    let name = volatile.name(&sync.group);
     let found = check_name(&name)
-        .and_then(|()| soft.live.get_mut(&name).ok_or(GroupFault::UnknownMemberId));
+        .and_then(|()| volatile.live.get_mut(&name).ok_or(GroupFault::UnknownMemberId));
     match found {
         Ok(live) => {
-            live.sync(&mut context(seen, name.clone(), &mut soft.timers, out), from, sync);
-            soft.tidy(&name);
+            live.sync(&mut context(seen, name.clone(), &mut volatile.timers, out), from, sync);
+            volatile.tidy(&name);
         }
         Err(why) => out.reply(from, Reply::Synced(Err(why))),
     }
@@ -565,42 +567,44 @@ fn decide_sync(
 
 fn decide_heartbeat(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     from: Token,
     mut beat: Heartbeat,
     out: &mut Outcome<Groups>,
 ) {
-    soft.see(seen, std::mem::take(&mut beat.topics));
+    volatile.see(seen, std::mem::take(&mut beat.topics));
     if let Some(found) = consumers::find(seen.replicated, &beat.group) {
-        let answer = consumers::decide_classic_heartbeat(seen, soft, found, beat);
+        let answer = consumers::decide_classic_heartbeat(seen, volatile, found, beat);
         return match answer {
             // Soft state: its session goes on.
             Ok(()) => out.reply_now(from, Reply::Heartbeat(Ok(()))),
             Err(why) => out.reply(from, Reply::Heartbeat(Err(why))),
         };
     }
-    let name = soft.name(&beat.group);
+    let name = volatile.name(&beat.group);
     let found = check_name(&name)
-        .and_then(|()| soft.live.get_mut(&name).ok_or(GroupFault::UnknownMemberId));
+        .and_then(|()| volatile.live.get_mut(&name).ok_or(GroupFault::UnknownMemberId));
     match found {
-        Ok(live) => live.heartbeat(&mut context(seen, name, &mut soft.timers, out), from, &beat),
+        Ok(live) => {
+            live.heartbeat(&mut context(seen, name, &mut volatile.timers, out), from, &beat)
+        }
         Err(why) => out.reply(from, Reply::Heartbeat(Err(why))),
     }
 }
 
 fn decide_leave(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     mut leave: Leave,
     out: &mut Outcome<Groups>,
 ) -> Result<Vec<Left>, GroupFault> {
     check_name(&leave.group)?;
-    soft.see(seen, std::mem::take(&mut leave.topics));
+    volatile.see(seen, std::mem::take(&mut leave.topics));
     if let Some(found) = consumers::find(seen.replicated, &leave.group) {
-        return Ok(consumers::decide_leave(seen, soft, found, leave, out));
+        return Ok(consumers::decide_leave(seen, volatile, found, leave, out));
     }
-    let name = soft.name(&leave.group);
-    let Some(live) = soft.live.get_mut(&name) else {
+    let name = volatile.name(&leave.group);
+    let Some(live) = volatile.live.get_mut(&name) else {
         let nobody = leave.members.into_iter().map(|leaver| Left {
             member: leaver.member,
             instance: leaver.instance,
@@ -608,14 +612,15 @@ fn decide_leave(
         });
         return Ok(nobody.collect());
     };
-    let left = live.leave(&mut context(seen, name.clone(), &mut soft.timers, out), leave.members);
-    soft.tidy(&name);
+    let left =
+        live.leave(&mut context(seen, name.clone(), &mut volatile.timers, out), leave.members);
+    volatile.tidy(&name);
     Ok(left)
 }
 
 fn decide_delete(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     mut names: Vec<String>,
     out: &mut Outcome<Groups>,
 ) -> Vec<(String, Option<GroupFault>)> {
@@ -624,7 +629,7 @@ fn decide_delete(
     names.dedup();
     let mut room = seen.config.records_bytes_max;
     let delete = |name: String| {
-        let fault = describe::delete(seen, soft, &name, out, &mut room).err();
+        let fault = describe::delete(seen, volatile, &name, out, &mut room).err();
         (name, fault)
     };
     names.into_iter().map(delete).collect()

@@ -1,9 +1,9 @@
 //! The interface of a replicated machine: state that is stored in a log.
 //!
 //! A machine has *replicated* state, which only [`Machine::apply`] changes and which a replay of the log
-//! rebuilds. Its *soft* state is lost when its driver ends. A decision reads the state and returns
+//! rebuilds. Its *volatile* state is lost when its driver ends. A decision reads the state and returns
 //! the records that carry it out. [`crate::runtime`] appends and applies them, and holds each reply
-//! until everything that the machine had seen is committed (except replies about soft state only,
+//! until everything that the machine had seen is committed (except replies about volatile state only,
 //! [`Outcome::reply_now`]). So a machine needs no rollback: a driver that loses its log drops the
 //! machine and replays.
 //!
@@ -67,12 +67,12 @@ pub trait Machine: Sized + 'static {
     /// [`std::convert::Infallible`] if there is none.
     type Effect: 'static;
 
-    /// Sets up new soft state from the replicated state, before any decision. Called once for each soft
+    /// Sets up new volatile state from the replicated state, before any decision. Called once for each volatile
     /// state, and again while it [is beginning](Machine::is_beginning). Emits again the effects that may not have finished. By default does nothing.
-    fn begin(_seen: Observed<'_, Self>, _soft: &mut Self::Volatile, _out: &mut Outcome<Self>) {}
+    fn begin(_seen: Observed<'_, Self>, _volatile: &mut Self::Volatile, _out: &mut Outcome<Self>) {}
 
     /// Whether [`Machine::begin`] has done only a step of its work, because all of it would stall the shard.
-    fn is_beginning(_soft: &Self::Volatile) -> bool {
+    fn is_beginning(_volatile: &Self::Volatile) -> bool {
         false
     }
 
@@ -82,9 +82,9 @@ pub trait Machine: Sized + 'static {
         true
     }
 
-    /// Whether this request may make the soft state depend on its records. If those are refused, the
-    /// driver drops the soft state.
-    fn changes_soft(_request: &Self::Request) -> bool {
+    /// Whether this request may make the volatile state depend on its records. If those are refused, the
+    /// driver drops the volatile state.
+    fn changes_volatile(_request: &Self::Request) -> bool {
         true
     }
 
@@ -92,17 +92,17 @@ pub trait Machine: Sized + 'static {
     /// responses (to this or to earlier requests) go to `out.replies`.
     fn decide(
         seen: Observed<'_, Self>,
-        soft: &mut Self::Volatile,
+        volatile: &mut Self::Volatile,
         from: Token,
         request: Self::Request,
         out: &mut Outcome<Self>,
     );
 
     /// Handles deadlines that are due by `seen.at.now`: at least one. The driver calls again for the rest.
-    fn expire(seen: Observed<'_, Self>, soft: &mut Self::Volatile, out: &mut Outcome<Self>);
+    fn expire(seen: Observed<'_, Self>, volatile: &mut Self::Volatile, out: &mut Outcome<Self>);
 
     /// When [`Machine::expire`] wants to be called next, if at all.
-    fn deadline(soft: &Self::Volatile) -> Option<Instant>;
+    fn deadline(volatile: &Self::Volatile) -> Option<Instant>;
 
     /// Applies `record`, at offset `at`. Cannot fail, because a logged record is already decided.
     /// Panics on a record that contradicts the state, because then the machine did not write this
@@ -131,13 +131,13 @@ pub trait Footprint: Machine {
     /// look at each group, member or id.
     fn sizes<'s>(
         replicated: &'s Self::Replicated,
-        soft: &'s Self::Volatile,
+        volatile: &'s Self::Volatile,
         from: Bound<&'s str>,
     ) -> impl Iterator<Item = (&'s str, usize)>;
     /// The bytes that a request would add: none if it only uses state that is there.
     fn growth(
         replicated: &Self::Replicated,
-        soft: &Self::Volatile,
+        volatile: &Self::Volatile,
         request: &Self::Request,
     ) -> usize;
     /// Makes a request do without some growth that its client has not asked for. False: there is no more of that.
@@ -146,7 +146,7 @@ pub trait Footprint: Machine {
     }
 }
 
-/// How many copies of a name a machine keeps: in its replicated state and in its soft state.
+/// How many copies of a name a machine keeps: in its replicated state and in its volatile state.
 pub const LISTED_WEIGHT: usize = 2;
 
 /// The inputs that a machine may read while it decides.
@@ -197,7 +197,7 @@ impl<M: Machine> Outcome<M> {
         self.replies.push((to, reply));
     }
 
-    /// Answers `to` at once, about soft state only, such as that a session continues. The reply
+    /// Answers `to` at once, about volatile state only, such as that a session continues. The reply
     /// must not reveal uncommitted state.
     pub fn reply_now(&mut self, to: Token, reply: M::Reply) {
         self.early.push((to, reply));

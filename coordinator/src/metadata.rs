@@ -106,12 +106,12 @@ impl<E: Env> Metadata<E> {
 
     /// Gives the controller the report of a heartbeat, before that heartbeat's [request](Metadata::request).
     pub fn on_report(&self, report: Report) {
-        self.0.control.tell(|soft| soft.on_report(report));
+        self.0.control.tell(|volatile| volatile.on_report(report));
     }
 
     /// The process of a broker's session has ended. An active controller fences it.
     pub fn on_broker_death(&self, broker: BrokerId, epoch: BrokerEpoch) {
-        self.0.control.tell(|soft| soft.on_death(broker, epoch));
+        self.0.control.tell(|volatile| volatile.on_death(broker, epoch));
     }
 
     /// The process of the `leader` has ended. Returns when an election has begun, or the usual timeout has come.

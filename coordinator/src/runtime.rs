@@ -189,7 +189,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
 
     /// Looks at the state, committed or not. It is empty while the machine loads.
     pub fn with_state<T>(&self, look: impl FnOnce(&M::Replicated, &M::Volatile) -> T) -> T {
-        self.0.driver.with_soft(|soft| look(&self.0.replicated.borrow(), soft))
+        self.0.driver.with_volatile(|volatile| look(&self.0.replicated.borrow(), volatile))
     }
 
     /// Changes the settings for later decisions.
@@ -197,9 +197,9 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         self.0.driver.configure(change);
     }
 
-    /// Changes the soft state in a way that needs no record, no reply and no timer.
-    pub fn change_soft(&self, change: impl FnOnce(&mut M::Volatile)) {
-        self.0.driver.change_soft(change);
+    /// Changes the volatile state in a way that needs no record, no reply and no timer.
+    pub fn change_volatile(&self, change: impl FnOnce(&mut M::Volatile)) {
+        self.0.driver.change_volatile(change);
     }
 
     /// Sends a request to the machine. Its records are `part` of a transaction, if that is given.
@@ -214,7 +214,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
             inner.journal.admits()?;
         }
         if let Some(part) = &part {
-            // Check before the machine decides, because a refused append discards its soft state.
+            // Check before the machine decides, because a refused append discards its volatile state.
             inner.journal.admits_part(part)?;
         }
         inner.driver.begin(&mut inner.writer())?;

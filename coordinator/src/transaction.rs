@@ -90,11 +90,11 @@ impl Machine for Transactions {
     type Record = Record;
     type Effect = WriteMarkers;
 
-    fn begin(seen: Observed<'_, Self>, soft: &mut Volatile, out: &mut Outcome<Self>) {
-        sweep::begin(seen, soft);
+    fn begin(seen: Observed<'_, Self>, volatile: &mut Volatile, out: &mut Outcome<Self>) {
+        sweep::begin(seen, volatile);
         for (id, transaction) in seen.replicated {
             if transaction.state == State::Ongoing && !is_active(Mutant::TimeoutsForgotten) {
-                soft.watch(seen, id, transaction);
+                volatile.watch(seen, id, transaction);
             }
             if transaction.state.is_preparing() && !is_active(Mutant::MarkersForgotten) {
                 out.effects.push(transaction.markers(id));
@@ -112,7 +112,7 @@ impl Machine for Transactions {
 
     fn decide(
         seen: Observed<'_, Self>,
-        soft: &mut Volatile,
+        volatile: &mut Volatile,
         from: Token,
         request: Request,
         out: &mut Outcome<Self>,
@@ -120,15 +120,15 @@ impl Machine for Transactions {
         let mut early = None;
         let reply = match request {
             Request::InitProducerId(init) => {
-                Reply::InitProducerId(producer::init(seen, soft, init, out))
+                Reply::InitProducerId(producer::init(seen, volatile, init, out))
             }
             Request::AddPartitions(all) => {
                 early = Some(Mutant::BeginsInMemory);
-                Reply::PartitionsAdded(partitions::add(seen, soft, all, out))
+                Reply::PartitionsAdded(partitions::add(seen, volatile, all, out))
             }
             Request::EndTxn(end) => {
                 early = Some(Mutant::EndToldEarly);
-                Reply::Ended(end::end(seen, soft, end, out))
+                Reply::Ended(end::end(seen, volatile, end, out))
             }
             Request::MarkersWritten(decision) => {
                 end::complete(seen, &decision, out);
@@ -143,13 +143,13 @@ impl Machine for Transactions {
         }
     }
 
-    fn expire(seen: Observed<'_, Self>, soft: &mut Volatile, out: &mut Outcome<Self>) {
+    fn expire(seen: Observed<'_, Self>, volatile: &mut Volatile, out: &mut Outcome<Self>) {
         let mut room = seen.config.records_bytes_max;
-        while let Some(alarm) = soft.timers.due(seen.at.now) {
+        while let Some(alarm) = volatile.timers.due(seen.at.now) {
             match alarm {
                 // The sweep runs alone: it must not delete an id that was just changed.
-                Alarm::Sweep if out.records.is_empty() => return sweep::step(seen, soft, out),
-                Alarm::Sweep => return soft.timers.set(Alarm::Sweep, seen.at.now),
+                Alarm::Sweep if out.records.is_empty() => return sweep::step(seen, volatile, out),
+                Alarm::Sweep => return volatile.timers.set(Alarm::Sweep, seen.at.now),
                 Alarm::Timeout(id) => {
                     let Some(transaction) = seen.replicated.get(&id) else { continue };
                     if transaction.state != State::Ongoing {
@@ -157,18 +157,18 @@ impl Machine for Transactions {
                     }
                     let bytes = transaction.bytes(&id);
                     if bytes > room && !out.records.is_empty() {
-                        return soft.timers.set(Alarm::Timeout(id), seen.at.now);
+                        return volatile.timers.set(Alarm::Timeout(id), seen.at.now);
                     }
                     room = room.saturating_sub(bytes);
                     tracing::info!(%id, "a transaction is aborted because it timed out");
-                    end::fence(seen, soft, &id, transaction, true, out);
+                    end::fence(seen, volatile, &id, transaction, true, out);
                 }
             }
         }
     }
 
-    fn deadline(soft: &Volatile) -> Option<Instant> {
-        soft.timers.first()
+    fn deadline(volatile: &Volatile) -> Option<Instant> {
+        volatile.timers.first()
     }
 
     fn apply(replicated: &mut Replicated, _at: Offset, record: &Record) {

@@ -232,12 +232,12 @@ fn commit() -> (Replicated, Volatile, GroupConfig, Request) {
 #[library_benchmark]
 #[bench::of_ten_offsets(commit())]
 fn group_commit(
-    (replicated, mut soft, config, request): (Replicated, Volatile, GroupConfig, Request),
+    (replicated, mut volatile, config, request): (Replicated, Volatile, GroupConfig, Request),
 ) -> Outcome<Groups> {
     let at = Moment { now: Instant::ZERO, wall: NOW, ages_by: NOW, random: [1, 2] };
     let mut out = Outcome::default();
     let seen = Observed { replicated: &replicated, config: &config, at };
-    Groups::decide(seen, &mut soft, Token(1), request, &mut out);
+    Groups::decide(seen, &mut volatile, Token(1), request, &mut out);
     out
 }
 

@@ -19,14 +19,14 @@ use crate::machine::{Observed, Token};
 /// `None`: a later step replies.
 pub(super) fn register(
     seen: Observed<'_, Controller>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     (token, from): (Token, &Cursor),
     mut registration: Registration,
     records: &mut Vec<Record>,
 ) -> Result<Option<Registered>, Refusal> {
     let cluster = seen.replicated;
     let id = registration.id;
-    check(seen, soft, &registration)?;
+    check(seen, volatile, &registration)?;
     if let Some(known) = cluster.broker(id) {
         rebuild::admit(known, &mut registration)?;
     }
@@ -46,7 +46,7 @@ pub(super) fn register(
     if has_lost {
         ranges.insert(LOST_RECORDS.into(), FeatureRange::OFF);
     }
-    let unheard = cluster.brokers().filter(|it| !it.fenced && !soft.has_heartbeat(it));
+    let unheard = cluster.brokers().filter(|it| !it.fenced && !volatile.has_heartbeat(it));
     let returning =
         Returning { broker: id, lost, is_doubted, unheard: unheard.map(|it| it.id).collect() };
     let mut changes = Changes::new(seen);
@@ -55,7 +55,7 @@ pub(super) fn register(
     {
         changes.record(records);
         known.into_iter().for_each(|known| liveness::exclude(known, records));
-        soft.sweeps.resume_later(Task::Register(token, Box::new(registration)), rest);
+        volatile.sweeps.resume_later(Task::Register(token, Box::new(registration)), rest);
         return Ok(None);
     }
     let epoch = match again {
@@ -89,8 +89,12 @@ pub(super) fn register(
         let Broker { fenced, registered, stopping, .. } = **again;
         broker = Broker { fenced, registered, stopping, ..broker };
         if broker == **again {
-            soft.heard(seen, id, epoch, None, clock);
-            return Ok(Some(Registered { cluster: cluster_id, epoch, clock: soft.clock(seen) }));
+            volatile.heard(seen, id, epoch, None, clock);
+            return Ok(Some(Registered {
+                cluster: cluster_id,
+                epoch,
+                clock: volatile.clock(seen),
+            }));
         }
     }
     records.push(Record::BrokerRegistered(Arc::new(broker)));
@@ -103,11 +107,11 @@ pub(super) fn register(
                 damaged journal: it is in sync with nothing, and copies from others what it has missed");
         }
         changes.record(records);
-        soft.sweeps.on_replaced(id);
+        volatile.sweeps.on_replaced(id);
     }
-    soft.begun(id);
-    soft.heard(seen, id, epoch, None, clock);
-    Ok(Some(Registered { cluster: cluster_id, epoch, clock: soft.clock(seen) }))
+    volatile.begun(id);
+    volatile.heard(seen, id, epoch, None, clock);
+    Ok(Some(Registered { cluster: cluster_id, epoch, clock: volatile.clock(seen) }))
 }
 
 /// The data that a returning broker has lost, as far as that can be known.
@@ -163,7 +167,7 @@ fn is_other(one: DirectoryId, other: DirectoryId) -> bool {
 /// Refuses an invalid registration.
 fn check(
     seen: Observed<'_, Controller>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     registration: &Registration,
 ) -> Result<(), Refusal> {
     let cluster = seen.replicated;
@@ -186,9 +190,9 @@ fn check(
     }
     if let Some(known) = known
         && !succeeds(cluster, known, registration)
-        && (!known.fenced || soft.has_session(seen, known))
+        && (!known.fenced || volatile.has_session(seen, known))
     {
-        if soft.rivals(seen, *id, registration.incarnation) {
+        if volatile.rivals(seen, *id, registration.incarnation) {
             return Err(Refusal::new(RefusalKind::RegistrationInvalid, rivalry(known, *directory)));
         }
         let message = "Another broker is registered with that broker id.";
@@ -202,7 +206,7 @@ fn check(
             format!("Broker {} is already registered with directory {directory}", other.id);
         return Err(Refusal::new(RefusalKind::RegistrationInvalid, message));
     }
-    relocation::check(seen, soft, registration)
+    relocation::check(seen, volatile, registration)
 }
 
 /// Whether the broker's last run is surely over: this run is the same one, or holds the lock of its
@@ -233,7 +237,7 @@ fn rivalry(known: &Broker, directory: DirectoryId) -> String {
 /// Removes a broker from the cluster. `None`: a later step replies.
 pub(super) fn unregister(
     seen: Observed<'_, Controller>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     (token, from): (Token, &Cursor),
     broker: BrokerId,
     records: &mut Vec<Record>,
@@ -245,13 +249,13 @@ pub(super) fn unregister(
     let mut changes = Changes::new(seen);
     let rest = changes.forget(from, broker);
     changes.record(records);
-    if !soft.sweeps.resume_later(Task::Unregister(token, broker), rest) {
+    if !volatile.sweeps.resume_later(Task::Unregister(token, broker), rest) {
         liveness::exclude(known, records);
         return Ok(None);
     }
     records.push(Record::BrokerUnregistered { broker, epoch: known.epoch });
-    soft.sweeps.on_replaced(broker);
-    soft.ended(seen, broker);
+    volatile.sweeps.on_replaced(broker);
+    volatile.ended(seen, broker);
     Ok(Some(()))
 }
 

@@ -221,23 +221,23 @@ impl Volatile {
 
 pub(super) fn heartbeat(
     seen: Observed<'_, Controller>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     heartbeat: Heartbeat,
     records: &mut Vec<Record>,
 ) -> Result<BrokerHeartbeatReply, Refusal> {
     let Heartbeat { broker: id, epoch, reached, want_shutdown, clock } = heartbeat;
     let broker = brokers::in_session(seen.replicated, id, epoch)?;
-    soft.heard(seen, id, epoch, Some(reached), clock);
-    let clock = soft.clock(seen);
+    volatile.heard(seen, id, epoch, Some(reached), clock);
+    let clock = volatile.clock(seen);
     let go = BrokerHeartbeatReply { fenced: true, stopping: false, should_shut_down: true, clock };
     if broker.fenced {
         if want_shutdown {
             return Ok(go);
         }
         let applied = reached > broker.registered || is_active(Mutant::UnfencedEarly);
-        let applied = applied && !soft.sweeps.has(|task| task.replaces(id));
+        let applied = applied && !volatile.sweeps.has(|task| task.replaces(id));
         if applied {
-            unfence(seen, soft, broker, records);
+            unfence(seen, volatile, broker, records);
         }
         return Ok(BrokerHeartbeatReply {
             fenced: !applied,
@@ -247,9 +247,9 @@ pub(super) fn heartbeat(
         });
     }
     if !want_shutdown && broker.stopping.is_none() {
-        soft.reports.decide(seen, &mut soft.sweeps, id, records);
-        if soft.reports.take_recovery() && seen.config.leader_rebalance.is_some() {
-            soft.next_rebalance = Some(seen.at.now);
+        volatile.reports.decide(seen, &mut volatile.sweeps, id, records);
+        if volatile.reports.take_recovery() && seen.config.leader_rebalance.is_some() {
+            volatile.next_rebalance = Some(seen.at.now);
         }
         return Ok(BrokerHeartbeatReply {
             fenced: false,
@@ -259,12 +259,12 @@ pub(super) fn heartbeat(
         });
     }
     let ready = match broker.stopping {
-        None => !stop(seen, soft, &Cursor::default(), broker, records),
-        Some(_) if soft.sweeps.has(|task| task.removes(id)) => false,
+        None => !stop(seen, volatile, &Cursor::default(), broker, records),
+        Some(_) if volatile.sweeps.has(|task| task.removes(id)) => false,
         // All other brokers know the new leaders.
-        Some(since) => soft.lowest_reached(seen.replicated).is_none_or(|lowest| lowest > since),
+        Some(since) => volatile.lowest_reached(seen.replicated).is_none_or(|lowest| lowest > since),
     };
-    if ready && fence(seen, soft, &Cursor::default(), broker, records) {
+    if ready && fence(seen, volatile, &Cursor::default(), broker, records) {
         return Ok(go);
     }
     Ok(BrokerHeartbeatReply { fenced: false, stopping: true, should_shut_down: false, clock })
@@ -274,7 +274,7 @@ pub(super) fn heartbeat(
 /// record is written.
 pub(super) fn stop(
     seen: Observed<'_, Controller>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     from: &Cursor,
     broker: &Broker,
     records: &mut Vec<Record>,
@@ -287,7 +287,7 @@ pub(super) fn stop(
         before.is_some_and(|before| before.leader == Some(broker.id))
             && after.leader != Some(broker.id)
     });
-    let is_finished = soft.sweeps.resume_later(Task::Stop(broker.id), rest);
+    let is_finished = volatile.sweeps.resume_later(Task::Stop(broker.id), rest);
     let waits = moved || !is_finished || broker.stopping.is_some();
     if waits {
         changes.record(records);
@@ -300,16 +300,16 @@ pub(super) fn stop(
 /// Takes one step towards fencing a broker, and returns whether it was the last.
 pub(super) fn fence(
     seen: Observed<'_, Controller>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     from: &Cursor,
     broker: &Broker,
     records: &mut Vec<Record>,
 ) -> bool {
-    soft.sweeps.cancel(|task| task.removes(broker.id));
+    volatile.sweeps.cancel(|task| task.removes(broker.id));
     let mut changes = Changes::new(seen);
     let rest = changes.leave(from, broker.id, false);
     changes.record(records);
-    let is_finished = soft.sweeps.resume_later(Task::Fence(broker.id), rest);
+    let is_finished = volatile.sweeps.resume_later(Task::Fence(broker.id), rest);
     match is_finished {
         true => records.push(changed(broker, BrokerChange::Fenced)),
         false => exclude(broker, records),
@@ -326,7 +326,7 @@ pub(super) fn exclude(broker: &Broker, records: &mut Vec<Record>) {
 
 fn unfence(
     seen: Observed<'_, Controller>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     broker: &Broker,
     records: &mut Vec<Record>,
 ) {
@@ -334,7 +334,7 @@ fn unfence(
     let mut changes = Changes::new(seen);
     let rest = changes.welcome(&Cursor::default(), Some(broker.id), true);
     changes.record(records);
-    soft.sweeps.resume_later(Task::Welcome(Some(broker.id)), rest);
+    volatile.sweeps.resume_later(Task::Welcome(Some(broker.id)), rest);
 }
 
 fn changed(broker: &Broker, change: BrokerChange) -> Record {
@@ -345,39 +345,39 @@ fn changed(broker: &Broker, change: BrokerChange) -> Record {
 /// removes expired tokens, and elects preferred leaders. Returns whether one of these was due.
 pub(super) fn expire(
     seen: Observed<'_, Controller>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     records: &mut Vec<Record>,
 ) -> bool {
-    soft.begin(seen);
+    volatile.begin(seen);
     let now = seen.at.now;
-    if let Some((id, epoch)) = soft.dead.pop_first() {
+    if let Some((id, epoch)) = volatile.dead.pop_first() {
         // Each closed connection brings a notice, also while the steps are being taken.
-        let has_begun = soft.sweeps.has(|task| matches!(task, Task::Fence(one) if *one == id));
+        let has_begun = volatile.sweeps.has(|task| matches!(task, Task::Fence(one) if *one == id));
         let broker = seen.replicated.broker(id).filter(|it| it.epoch == epoch && !it.fenced);
         if let Some(broker) = broker.filter(|_| !has_begun) {
             tracing::info!(broker = %id, %epoch, "fencing a broker whose process has ended");
-            soft.ended(seen, id);
-            fence(seen, soft, &Cursor::default(), broker, records);
+            volatile.ended(seen, id);
+            fence(seen, volatile, &Cursor::default(), broker, records);
         }
         return true;
     }
-    if let (Some(timeout), Some(end)) = (seen.config.session_timeout, soft.next_end)
+    if let (Some(timeout), Some(end)) = (seen.config.session_timeout, volatile.next_end)
         && now >= end
     {
-        end_session(seen, soft, timeout, now.since(end), records);
+        end_session(seen, volatile, timeout, now.since(end), records);
         return true;
     }
     let mut was_due = false;
-    if soft.next_token_sweep.take_if(|due| now >= *due).is_some()
+    if volatile.next_token_sweep.take_if(|due| now >= *due).is_some()
         && !seen.replicated.access().tokens.is_empty()
     {
         access::sweep(seen, records);
-        soft.plan_token_sweep(seen);
+        volatile.plan_token_sweep(seen);
         was_due = true;
     }
-    if soft.next_rebalance.take_if(|due| now >= *due).is_some() {
-        soft.sweeps.cancel(|task| matches!(task, Task::Rebalance));
-        rebalance(seen, soft, &Cursor::default(), records);
+    if volatile.next_rebalance.take_if(|due| now >= *due).is_some() {
+        volatile.sweeps.cancel(|task| matches!(task, Task::Rebalance));
+        rebalance(seen, volatile, &Cursor::default(), records);
         was_due = true;
     }
     was_due
@@ -386,32 +386,32 @@ pub(super) fn expire(
 /// Ends the session that expired first. `late`: how overdue this check is.
 fn end_session(
     seen: Observed<'_, Controller>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     timeout: Duration,
     late: Duration,
     records: &mut Vec<Record>,
 ) {
     if late > timeout / 2 {
         // This controller itself was paused. The brokers' heartbeats may still be queued.
-        soft.sessions.values_mut().for_each(|session| session.heard = seen.at.now);
-        soft.plan(seen.config);
+        volatile.sessions.values_mut().for_each(|session| session.heard = seen.at.now);
+        volatile.plan(seen.config);
         return;
     }
-    let first = soft.sessions.iter().min_by_key(|(_, session)| session.heard);
+    let first = volatile.sessions.iter().min_by_key(|(_, session)| session.heard);
     let Some((&id, &Session { epoch, .. })) = first else { return };
-    soft.ended(seen, id);
+    volatile.ended(seen, id);
     let broker =
         seen.replicated.broker(id).filter(|broker| broker.epoch == epoch && !broker.fenced);
     if let Some(broker) = broker {
         tracing::info!(broker = %id, %epoch, "fencing a broker that was silent for too long");
-        fence(seen, soft, &Cursor::default(), broker, records);
+        fence(seen, volatile, &Cursor::default(), broker, records);
     }
 }
 
 /// Takes one step of electing the preferred leaders whose directories are healthy.
 pub(super) fn rebalance(
     seen: Observed<'_, Controller>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     from: &Cursor,
     records: &mut Vec<Record>,
 ) {
@@ -420,11 +420,11 @@ pub(super) fn rebalance(
     let rest =
         changes.sweep(from, &Candidates::of(seen.replicated), concerns, |_, id, before, _| {
             let is_healthy = |one: &BrokerId| {
-                soft.reports.state_of(seen.replicated, *one, id) == DirState::Healthy
+                volatile.reports.state_of(seen.replicated, *one, id) == DirState::Healthy
             };
             let target = || Target::of(before, Election::Preferred);
             before.replicas.first().is_some_and(is_healthy).then(target)
         });
     changes.record(records);
-    soft.sweeps.resume_later(Task::Rebalance, rest);
+    volatile.sweeps.resume_later(Task::Rebalance, rest);
 }

@@ -58,14 +58,16 @@ fn others_unfenced<'a>(
 /// Refuses, for the moment, a broker that might be told to contact the brokers of another cluster.
 pub(super) fn check(
     seen: Observed<'_, Controller>,
-    soft: &Volatile,
+    volatile: &Volatile,
     registration: &Registration,
 ) -> Result<(), Refusal> {
     let waits = place(seen.replicated, registration) != Place::Same
         && seen.config.session_timeout.is_some()
         && !is_active(HealingMutant::JoinsInheritedBrokers);
     let mut others = others_unfenced(seen.replicated, registration);
-    let Some(unheard) = others.find(|it| waits && !soft.has_heartbeat(it)) else { return Ok(()) };
+    let Some(unheard) = others.find(|it| waits && !volatile.has_heartbeat(it)) else {
+        return Ok(());
+    };
     let message = format!(
         "This broker is new to its address or directory, and waits until broker {} has sent a \
          heartbeat or its session has ended.",

@@ -1,7 +1,7 @@
 //! The state of a broker's disks and logs, as its heartbeats carry it.
 //!
 //! A report follows the heartbeat's bytes, where older controllers do not look. The controller keeps each broker's last
-//! one as soft state: a new controller has them all after one round of heartbeats.
+//! one as volatile state: a new controller has them all after one round of heartbeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,7 +2,7 @@
 //!
 //! A step changes at most [`Config::elections_max`](crate::config::Config::elections_max) partitions, and heartbeats and
 //! other requests are decided between two steps. Each step leaves a valid state, so a new controller needs none of this
-//! soft state.
+//! volatile state.
 //!
 //! | the broker | the first step | the last step | after a failover in between |
 //! |---|---|---|---|

@@ -1,4 +1,4 @@
-//! The live state of a classic group. It is soft state, except for the record that `Live::to_value`
+//! The live state of a classic group. It is volatile state, except for the record that `Live::to_value`
 //! writes when a generation has its assignments. The next coordinator loads the members of that
 //! generation as stable, with fresh sessions.
 //!

@@ -13,7 +13,7 @@
 //!
 //! A [`ConsumerGroup`] is replicated state: only [`ConsumerGroup::apply`] changes it. Decisions are
 //! functions of it ([`heartbeat`], [`classic`] for members of the old protocol, [`expiry`]), which
-//! answer and append records; [`soft::Volatile`] is what may be forgotten. They look at topics through
+//! answer and append records; [`volatile::Volatile`] is what may be forgotten. They look at topics through
 //! [`topics::Topics`], and are called by the machine of groups.
 //!
 //! Invariants, tried by `tests/simulated/groups.rs` on seeds, and by [`mutant`] on the code itself:
@@ -45,18 +45,18 @@ pub mod patterns;
 mod pending;
 pub(crate) mod reconcile;
 pub mod records;
-pub(crate) mod soft;
 mod subscription;
 pub mod times;
 pub mod topics;
+pub(crate) mod volatile;
 
 pub use config::ConsumerConfig;
 pub use fault::Fault;
 pub use mutant::Mutant;
 pub use pending::{ConsumerContext, DEPARTURE_BYTES_MAX, Effects};
 pub use records::Record;
-pub use soft::Volatile;
 pub use times::Times;
+pub use volatile::Volatile;
 
 use patterns::Amount;
 use records::{Assigned, Change, Current, GroupValue, MemberState, MemberValue, PatternValue};

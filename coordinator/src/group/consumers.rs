@@ -50,9 +50,9 @@ fn inputs<'a>(seen: Observed<'a, Groups>, sight: &'a Sight, group: &str) -> Cons
 /// The regular expressions of each group that uses some.
 pub(super) fn patterns(
     seen: Observed<'_, Groups>,
-    soft: &Volatile,
+    volatile: &Volatile,
 ) -> Vec<(String, Vec<Arc<str>>)> {
-    let groups = soft.patterns.keys().filter_map(|name| find(seen.replicated, name));
+    let groups = volatile.patterns.keys().filter_map(|name| find(seen.replicated, name));
     groups
         .map(|(name, it)| (name.to_string(), it.pattern_texts().map(Arc::from).collect()))
         .collect()
@@ -132,7 +132,7 @@ impl Volatile {
         }
     }
 
-    /// Carries out a decision. `life` becomes the group's soft state.
+    /// Carries out a decision. `life` becomes the group's volatile state.
     fn keep(
         &mut self,
         seen: Observed<'_, Groups>,
@@ -161,7 +161,7 @@ impl Volatile {
 /// Begins to watch the members of a group that a machine found in its log.
 pub(super) fn take_up(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     name: &Arc<str>,
     group: &ConsumerGroup,
 ) {
@@ -172,51 +172,51 @@ pub(super) fn take_up(
         _ => seen.config.consumer.times.unknown(),
     };
     life.take_up(group, &times, seen.at.now);
-    soft.watch(name.clone(), life);
+    volatile.watch(name.clone(), life);
 }
 
 /// Something is due for a member of the group.
 pub(super) fn on_alarm(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     name: &Arc<str>,
     out: &mut Outcome<Groups>,
 ) {
     let Some((name, group)) = find(seen.replicated, name) else { return };
-    let Some(mut life) = soft.consumers.remove(name) else { return };
-    let (sight, mut effects) = (soft.sight(name), Effects::default());
+    let Some(mut life) = volatile.consumers.remove(name) else { return };
+    let (sight, mut effects) = (volatile.sight(name), Effects::default());
     let before = (sight.topics.version() == UNKNOWN).then(|| life.clone());
     expiry::expire(name, group, &mut life, inputs(seen, &sight, name), &mut effects);
     if let Some(before) = before.filter(|_| effects.downgraded.is_some()) {
         // The names of its members' topics are unknown. Either a heartbeat soon brings the topics,
         // or those members are gone too.
-        soft.consumers.insert(name.clone(), before);
+        volatile.consumers.insert(name.clone(), before);
         let again = seen.at.now.after(TOPICS_PAUSE);
-        return soft.timers.set(Alarm::Consumer(name.clone()), again);
+        return volatile.timers.set(Alarm::Consumer(name.clone()), again);
     }
-    soft.keep(seen, name.clone(), life, effects, out);
+    volatile.keep(seen, name.clone(), life, effects, out);
 }
 
 /// ConsumerGroupHeartbeat.
 pub(super) fn decide_heartbeat(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     from: Token,
     asked: ConsumerHeartbeat,
     out: &mut Outcome<Groups>,
 ) {
     let ConsumerHeartbeat { group: name, beat, topics } = asked;
-    soft.see(seen, topics);
+    volatile.see(seen, topics);
     let (epoch, records) = (beat.epoch, out.records.len());
     let answer = match seen.replicated.groups.find(&name) {
-        Some((name, Group::Consumer(group))) => stay(seen, soft, name, group, beat, out),
-        Some((name, Group::Classic(value))) => match soft.live.get(name) {
-            Some(live) if live.phase() != Phase::Empty => upgrade(seen, soft, name, beat, out),
-            _ => begin(seen, soft, name.clone(), value, beat, out),
+        Some((name, Group::Consumer(group))) => stay(seen, volatile, name, group, beat, out),
+        Some((name, Group::Classic(value))) => match volatile.live.get(name) {
+            Some(live) if live.phase() != Phase::Empty => upgrade(seen, volatile, name, beat, out),
+            _ => begin(seen, volatile, name.clone(), value, beat, out),
         },
-        None => begin(seen, soft, name.as_str().into(), None, beat, out),
+        None => begin(seen, volatile, name.as_str().into(), None, beat, out),
     };
-    soft.topics.forget_brought();
+    volatile.topics.forget_brought();
     if let Some((name, _)) =
         super::streams::find(seen.replicated, &name).filter(|_| out.records.len() > records)
     {
@@ -236,17 +236,17 @@ pub(super) fn decide_heartbeat(
 /// A heartbeat to a group that is there.
 fn stay(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     name: &Arc<str>,
     group: &ConsumerGroup,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
 ) -> Result<HeartbeatReply, Fault> {
-    let mut life = soft.consumers.remove(name).unwrap_or_default();
-    let (sight, mut effects) = (soft.sight(name), Effects::default());
+    let mut life = volatile.consumers.remove(name).unwrap_or_default();
+    let (sight, mut effects) = (volatile.sight(name), Effects::default());
     let inputs = inputs(seen, &sight, name);
     let answer = heartbeat(name, Some(group), &mut life, inputs, beat, &mut effects);
-    soft.keep(seen, name.clone(), life, effects, out);
+    volatile.keep(seen, name.clone(), life, effects, out);
     answer
 }
 
@@ -254,21 +254,21 @@ fn stay(
 /// and offsets stay.
 fn begin(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     name: Arc<str>,
     classic: Option<&Arc<ClassicValue>>,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
 ) -> Result<HeartbeatReply, Fault> {
     let (mut life, mut effects) = (consumer::Volatile::default(), Effects::default());
-    let sight = soft.sight(&name);
+    let sight = volatile.sight(&name);
     let inputs = inputs(seen, &sight, &name);
     let replied = heartbeat(&name, None, &mut life, inputs, beat, &mut effects)?;
-    soft.dissolve(seen, &name, out);
+    volatile.dissolve(seen, &name, out);
     if classic.is_some() {
         out.record(Record::Classic(name.to_string(), None));
     }
-    soft.keep(seen, name, life, effects, out);
+    volatile.keep(seen, name, life, effects, out);
     Ok(replied)
 }
 
@@ -276,16 +276,16 @@ fn begin(
 /// consumer group. If it cannot, Kafka reports that there is no such group.
 fn upgrade(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     name: &Arc<str>,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
 ) -> Result<HeartbeatReply, Fault> {
-    let live = soft.live.get(name).expect("the caller found it");
+    let live = volatile.live.get(name).expect("the caller found it");
     if beat.epoch != JOIN_EPOCH || live.protocol_type() != Some(CONSUMER) {
         return Err(Fault::GroupIdNotFound);
     }
-    let sight = soft.sight(name);
+    let sight = volatile.sight(name);
     let inputs = inputs(seen, &sight, name);
     let (group, records) =
         live.to_consumers().and_then(|it| convert::upgrade(name, &it, &inputs)).map_err(|why| {
@@ -303,26 +303,26 @@ fn upgrade(
         return Err(Fault::GroupTooLarge);
     }
     tracing::info!(group = %name, members = group.members().len(), "is a consumer group now");
-    let mut live = soft.live.remove(name).expect("it was just there");
+    let mut live = volatile.live.remove(name).expect("it was just there");
     if careful {
-        live.dissolve(&mut context(seen, name.clone(), &mut soft.timers, out));
+        live.dissolve(&mut context(seen, name.clone(), &mut volatile.timers, out));
     }
     out.record(Record::Classic(name.to_string(), None));
     out.records.extend(records.into_iter().map(Record::Consumer));
-    soft.keep(seen, name.clone(), life, effects, out);
+    volatile.keep(seen, name.clone(), life, effects, out);
     Ok(replied)
 }
 
 /// JoinGroup of a member of the classic protocol to a consumer group with members.
 pub(super) fn decide_join(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     (name, group): (&Arc<str>, &ConsumerGroup),
     join: Join,
     out: &mut Outcome<Groups>,
 ) -> Joined {
-    let mut life = soft.consumers.remove(name).unwrap_or_default();
-    let (sight, mut effects) = (soft.sight(name), Effects::default());
+    let mut life = volatile.consumers.remove(name).unwrap_or_default();
+    let (sight, mut effects) = (volatile.sight(name), Effects::default());
     let member = join.member.clone();
     let asked = consumer::classic::Join {
         member: join.member,
@@ -337,7 +337,7 @@ pub(super) fn decide_join(
     };
     let inputs = inputs(seen, &sight, name);
     let answer = consumer::classic::join(name, group, &mut life, inputs, asked, &mut effects);
-    soft.keep(seen, name.clone(), life, effects, out);
+    volatile.keep(seen, name.clone(), life, effects, out);
     match answer {
         Ok(joined) => {
             // No member leads, because the broker assigns. The named leader must not be this
@@ -362,7 +362,7 @@ pub(super) fn decide_join(
 /// SyncGroup of a member of the classic protocol.
 pub(super) fn decide_sync(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     (name, group): (&Arc<str>, &ConsumerGroup),
     sync: Sync,
 ) -> Result<Synced, GroupFault> {
@@ -374,11 +374,11 @@ pub(super) fn decide_sync(
         instance: sync.instance,
         generation: sync.generation,
     };
-    let mut life = soft.consumers.remove(name).unwrap_or_default();
-    let sight = soft.sight(name);
+    let mut life = volatile.consumers.remove(name).unwrap_or_default();
+    let sight = volatile.sight(name);
     let (inputs, protocol) = (inputs(seen, &sight, name), sync.protocol.as_deref());
     let answer = consumer::classic::sync(group, &mut life, inputs, &present, protocol);
-    soft.watch(name.clone(), life);
+    volatile.watch(name.clone(), life);
     let assignment = answer?;
     Ok(Synced { protocol_type: Some(CONSUMER.into()), protocol: sync.protocol, assignment })
 }
@@ -386,7 +386,7 @@ pub(super) fn decide_sync(
 /// Heartbeat of a member of the classic protocol.
 pub(super) fn decide_classic_heartbeat(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     (name, group): (&Arc<str>, &ConsumerGroup),
     beat: request::Heartbeat,
 ) -> Result<(), GroupFault> {
@@ -395,29 +395,29 @@ pub(super) fn decide_classic_heartbeat(
         instance: beat.instance,
         generation: beat.generation,
     };
-    let mut life = soft.consumers.remove(name).unwrap_or_default();
-    let sight = soft.sight(name);
+    let mut life = volatile.consumers.remove(name).unwrap_or_default();
+    let sight = volatile.sight(name);
     let inputs = inputs(seen, &sight, name);
     let answer = consumer::classic::heartbeat(group, &mut life, inputs, &present);
-    soft.watch(name.clone(), life);
+    volatile.watch(name.clone(), life);
     Ok(answer?)
 }
 
 /// LeaveGroup from a consumer group.
 pub(super) fn decide_leave(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     (name, group): (&Arc<str>, &ConsumerGroup),
     leave: Leave,
     out: &mut Outcome<Groups>,
 ) -> Vec<Left> {
     let leavers: Vec<_> =
         leave.members.into_iter().map(|leaver| (leaver.member, leaver.instance)).collect();
-    let mut life = soft.consumers.remove(name).unwrap_or_default();
-    let (sight, mut effects) = (soft.sight(name), Effects::default());
+    let mut life = volatile.consumers.remove(name).unwrap_or_default();
+    let (sight, mut effects) = (volatile.sight(name), Effects::default());
     let inputs = inputs(seen, &sight, name);
     let left = consumer::classic::leave(name, group, &mut life, inputs, &leavers, &mut effects);
-    soft.keep(seen, name.clone(), life, effects, out);
+    volatile.keep(seen, name.clone(), life, effects, out);
     let told = |((member, instance), left): ((String, Option<String>), Result<(), Fault>)| Left {
         member,
         instance,

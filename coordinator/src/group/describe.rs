@@ -15,7 +15,7 @@ use crate::machine::{Observed, Outcome};
 const DEAD: &str = "Dead";
 
 /// Describes a classic group. A group of another type counts as missing here.
-pub(super) fn describe(replicated: &Replicated, soft: &Volatile, name: String) -> Described {
+pub(super) fn describe(replicated: &Replicated, volatile: &Volatile, name: String) -> Described {
     let found = replicated.groups.get(&name);
     let is_classic = |group: &Group<'_>| {
         matches!(group, Group::Classic(_)) && streams::find(replicated, &name).is_none()
@@ -28,8 +28,8 @@ pub(super) fn describe(replicated: &Replicated, soft: &Volatile, name: String) -
         };
         return Described { fault, ..refused(name, GroupFault::GroupIdNotFound) };
     };
-    let (state, protocol_type) = standing(group, soft.live.get(&*name));
-    let stable = soft.live.get(&*name).filter(|live| live.phase() == Phase::Stable);
+    let (state, protocol_type) = standing(group, volatile.live.get(&*name));
+    let stable = volatile.live.get(&*name).filter(|live| live.phase() == Phase::Stable);
     let protocol = stable.and_then(Live::protocol);
     let member = |(id, member): (&Arc<str>, &Member)| DescribedMember {
         id: id.to_string(),
@@ -39,7 +39,7 @@ pub(super) fn describe(replicated: &Replicated, soft: &Volatile, name: String) -
         metadata: member.metadata(protocol).to_vec(),
         assignment: stable.map(|_| member.assignment.to_vec()).unwrap_or_default(),
     };
-    let members = soft.live.get(&*name).map(|live| live.members().iter().map(member).collect());
+    let members = volatile.live.get(&*name).map(|live| live.members().iter().map(member).collect());
     Described {
         state,
         fault: None,
@@ -68,16 +68,17 @@ fn standing<'a>(group: Group<'a>, live: Option<&'a Live>) -> (&'static str, &'a 
 }
 
 /// The groups that are in one of the states and of one of the types.
-pub(super) fn list(replicated: &Replicated, soft: &Volatile, asked: &List) -> Vec<Listed> {
+pub(super) fn list(replicated: &Replicated, volatile: &Volatile, asked: &List) -> Vec<Listed> {
     let among = |names: &[String], name: &str| {
         names.is_empty() || names.iter().any(|one| one.eq_ignore_ascii_case(name))
     };
     let listed = replicated.groups.iter().filter_map(|(name, group)| {
         let ((state, protocol_type), group_type) = match streams::find(replicated, name) {
-            Some((_, it)) => {
-                ((it.state_name(soft.streams.get(name)), streams::TYPE_NAME), streams::TYPE_NAME)
-            }
-            None => (standing(group, soft.live.get(name)), group.type_name()),
+            Some((_, it)) => (
+                (it.state_name(volatile.streams.get(name)), streams::TYPE_NAME),
+                streams::TYPE_NAME,
+            ),
+            None => (standing(group, volatile.live.get(name)), group.type_name()),
         };
         (among(&asked.states, state) && among(&asked.types, group_type)).then(|| Listed {
             group: name.to_string(),
@@ -95,7 +96,7 @@ pub(super) fn list(replicated: &Replicated, soft: &Volatile, asked: &List) -> Ve
 /// as much as fits, and the client retries.
 pub(super) fn delete(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     name: &str,
     out: &mut Outcome<Groups>,
     room: &mut usize,
@@ -105,7 +106,9 @@ pub(super) fn delete(
         return share::delete(seen, name, out, room);
     };
     let is_used = match group {
-        Group::Classic(_) => soft.live.get(name).is_some_and(|live| live.phase() != Phase::Empty),
+        Group::Classic(_) => {
+            volatile.live.get(name).is_some_and(|live| live.phase() != Phase::Empty)
+        }
         Group::Consumer(group) => group.members().len() > 0,
     };
     let of_streams = replicated.streams.get_key_value(name);
@@ -113,7 +116,7 @@ pub(super) fn delete(
         return Err(GroupFault::NonEmptyGroup);
     }
     // A client that was given an id and has not come yet has to ask anew.
-    soft.dissolve(seen, name, out);
+    volatile.dissolve(seen, name, out);
     let records = &mut out.records;
     let committed =
         replicated.offsets.of_group(name).map(|(topic, partition, _)| (&**topic, partition));

@@ -54,7 +54,7 @@ fn name_per_member(name: &str) -> usize {
 impl Footprint for Groups {
     fn sizes<'s>(
         replicated: &'s Replicated,
-        soft: &'s Volatile,
+        volatile: &'s Volatile,
         from: Bound<&'s str>,
     ) -> impl Iterator<Item = (&'s str, usize)> {
         let stored = replicated.groups.iter_from(from).map(|(name, group)| {
@@ -62,7 +62,7 @@ impl Footprint for Groups {
             let own = match group {
                 Group::Classic(value) => value
                     .map_or(0, |it| stored_group(it) + it.members.len() * each)
-                    .max(soft.live.get(name).map_or(0, |live| classic_group(live, each))),
+                    .max(volatile.live.get(name).map_or(0, |live| classic_group(live, each))),
                 Group::Consumer(group) => {
                     CONSUMER_GROUP_BYTES
                         + consumer_group(group)
@@ -74,7 +74,7 @@ impl Footprint for Groups {
             let (count, strings) = replicated.offsets.size_of(name);
             let offsets = count * (OFFSET_BYTES + name_per_offset(name)) + strings;
             let streams =
-                replicated.streams.get(name).map_or(0, |it| it.bytes(soft.streams.get(name)));
+                replicated.streams.get(name).map_or(0, |it| it.bytes(volatile.streams.get(name)));
             (&**name, listed(name) + own + streams + offsets)
         });
         let pending = replicated.pending.sizes(from);
@@ -91,25 +91,26 @@ impl Footprint for Groups {
         })
     }
 
-    fn growth(replicated: &Replicated, soft: &Volatile, request: &Request) -> usize {
+    fn growth(replicated: &Replicated, volatile: &Volatile, request: &Request) -> usize {
         let new = |name: &str| if replicated.groups.contains(name) { 0 } else { listed(name) };
         match request {
             Request::Share(it) => it.growth(replicated),
-            Request::Streams(it) => it.growth(replicated, soft),
+            Request::Streams(it) => it.growth(replicated, volatile),
             Request::Join(it) => {
                 let has_trees = consumers::find(replicated, &it.group).is_some()
-                    || soft.live.get(&*it.group).is_some_and(has_members);
+                    || volatile.live.get(&*it.group).is_some_and(has_members);
                 new(&it.group)
                     + if has_trees { 0 } else { CLASSIC_GROUP_BYTES }
-                    + join(replicated, soft, it)
+                    + join(replicated, volatile, it)
             }
             Request::ConsumerHeartbeat(it) if it.beat.epoch >= 0 => {
-                let converts = soft.live.get(&*it.group).filter(|_| it.beat.epoch == JOIN_EPOCH);
-                let topics = &*it.topics.at_least(&soft.topics);
+                let converts =
+                    volatile.live.get(&*it.group).filter(|_| it.beat.epoch == JOIN_EPOCH);
+                let topics = &*it.topics.at_least(&volatile.topics);
                 let classic = converts.map_or(0, |live| conversion(live, topics));
                 let own =
                     consumers::find(replicated, &it.group).map_or(CONSUMER_GROUP_BYTES, |_| 0);
-                new(&it.group) + own + classic + heartbeat(replicated, soft, it, topics)
+                new(&it.group) + own + classic + heartbeat(replicated, volatile, it, topics)
             }
             Request::CommitOffsets(it) => new(&it.group) + commit(replicated, it),
             Request::Sync(it) => it.assignments.iter().map(|(_, one)| assignment(one)).sum(),
@@ -253,13 +254,13 @@ fn consumer_group(group: &ConsumerGroup) -> usize {
 
 /// The growth that the group's next request brings about, because topics have changed.
 fn due(
-    soft: &Volatile,
+    volatile: &Volatile,
     group: &ConsumerGroup,
     life: &super::consumer::Volatile,
     view: &dyn Topics,
 ) -> usize {
     let matched = match view.postponed() {
-        Postponed::Nothing => group.unresolved(life, &soft.topics, view),
+        Postponed::Nothing => group.unresolved(life, &volatile.topics, view),
         Postponed::Matches => Vec::new(),
         Postponed::Target => return 0,
     };
@@ -268,8 +269,8 @@ fn due(
     new.sum::<usize>() + partitions * ASSIGNED_BYTES
 }
 
-fn join(replicated: &Replicated, soft: &Volatile, join: &Join) -> usize {
-    let live = soft.live.get(&*join.group);
+fn join(replicated: &Replicated, volatile: &Volatile, join: &Join) -> usize {
+    let live = volatile.live.get(&*join.group);
     let consumers = consumers::find(replicated, &join.group).map(|(_, group)| group);
     // A static member that has restarted comes without an id, and takes its own place.
     let instance = join.instance.as_deref().filter(|_| join.member.is_empty());
@@ -305,7 +306,7 @@ fn join(replicated: &Replicated, soft: &Volatile, join: &Join) -> usize {
     // In a consumer group the broker keeps a classic member's topics, and assigns them.
     let assigned = || {
         let group = consumers?;
-        let (known, topics) = (group.member(id), &*join.topics.at_least(&soft.topics));
+        let (known, topics) = (group.member(id), &*join.topics.at_least(&volatile.topics));
         let wanted = read_topics(&join.protocols.first()?.metadata).ok()?.map_while(Result::ok);
         let wanted = BTreeSet::from_iter(wanted.take(ENTRIES_MAX));
         // Even a shorter list is a copy, if the member has shared its last one.
@@ -314,7 +315,7 @@ fn join(replicated: &Replicated, soft: &Volatile, join: &Join) -> usize {
         let new = wanted.iter().filter(|name| known.is_none_or(|it| !it.topics.contains(**name)));
         let counts =
             new.map(|name| name.len() + 1 + partitions(topics.by_name(name)) * ASSIGNED_BYTES);
-        let due = due(soft, group, soft.consumers.get(&*join.group)?, topics);
+        let due = due(volatile, group, volatile.consumers.get(&*join.group)?, topics);
         Some(due + list + counts.sum::<usize>())
     };
     assigned().unwrap_or(0)
@@ -324,13 +325,13 @@ fn join(replicated: &Replicated, soft: &Volatile, join: &Join) -> usize {
 
 fn heartbeat(
     replicated: &Replicated,
-    soft: &Volatile,
+    volatile: &Volatile,
     ConsumerHeartbeat { group, beat, .. }: &ConsumerHeartbeat,
     topics: &dyn Topics,
 ) -> usize {
-    let (life, each) = (soft.consumers.get(&**group), name_per_member(group));
+    let (life, each) = (volatile.consumers.get(&**group), name_per_member(group));
     let group = consumers::find(replicated, group).map(|(_, group)| group);
-    let due = group.zip(life).map_or(0, |(group, life)| due(soft, group, life, topics));
+    let due = group.zip(life).map_or(0, |(group, life)| due(volatile, group, life, topics));
     let member = group.and_then(|group| group.member(&beat.member));
     let strings = [beat.client_id.len(), len(&beat.instance), len(&beat.rack)];
     let known = member.map(|it| [it.client_id.len(), len(&it.instance), len(&it.rack)]);
@@ -353,8 +354,9 @@ fn heartbeat(
         .pattern
         .as_deref()
         .filter(|text| like.is_none_or(|it| it.pattern.as_deref() != Some(text)));
-    let found = pattern
-        .and_then(|text| topics.matching(text).or_else(|| soft.topics.searched(text))?.topics.ok());
+    let found = pattern.and_then(|text| {
+        topics.matching(text).or_else(|| volatile.topics.searched(text))?.topics.ok()
+    });
     // Other clients' hidden topics must not make a join expensive.
     let matched = found.iter().flat_map(|all| all.iter());
     let matched = Vec::from_iter(matched.filter(|name| topics.is_visible(name)));

@@ -270,21 +270,23 @@ impl<'a> Decision<'a> {
 /// Decides a request about a share group.
 pub(super) fn decide(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     from: Token,
     Request { group, view, action }: Request,
     out: &mut Outcome<Groups>,
 ) {
-    soft.see(seen, view);
+    volatile.see(seen, view);
     let mut decision = Decision::new(seen, &group, out);
     let reply = match action {
         Action::Heartbeat(beat) => {
-            members::heartbeat(&mut decision, soft, beat).map(Reply::Heartbeat)
+            members::heartbeat(&mut decision, volatile, beat).map(Reply::Heartbeat)
         }
-        Action::Describe => members::describe(&decision, soft).map(Reply::Described),
+        Action::Describe => members::describe(&decision, volatile).map(Reply::Described),
         Action::Store(steps) => Ok(Reply::Stored(state::store(&mut decision, steps))),
         Action::Offsets => Ok(Reply::Offsets(state::offsets(decision.group))),
-        Action::Reset(starts) => state::reset(&mut decision, soft, starts).map(|()| Reply::Reset),
+        Action::Reset(starts) => {
+            state::reset(&mut decision, volatile, starts).map(|()| Reply::Reset)
+        }
         Action::DeleteOffsets(topics) => {
             state::delete_offsets(&mut decision, &topics).map(Reply::OffsetsDeleted)
         }

@@ -2,7 +2,7 @@
 //!
 //! A member brings the [`topology`]. The machine sizes it by the topics, the [`assignor`] computes a target, and each
 //! member [reconciles](reconcile) with it by [`heartbeat`]. The log has the topology and each member's tasks, in Kafka's
-//! [`records`]. The target is soft state: a new coordinator raises the epoch, and the assignor keeps what it finds.
+//! [`records`]. The target is volatile state: a new coordinator raises the epoch, and the assignor keeps what it finds.
 //!
 //! In the [`GroupTable`](super::GroupTable) such a group looks like one that only commits offsets, which is also what a
 //! release without streams groups sees.
@@ -125,7 +125,7 @@ pub type StreamsGroups = BTreeMap<Arc<str>, StreamsGroup>;
 /// Positions in changelogs, summed for each task.
 pub type TaskOffsets = BTreeMap<Task, i64>;
 
-/// The soft state of a group with members.
+/// The volatile state of a group with members.
 #[derive(Default)]
 pub(super) struct Live {
     /// The topology's plan, and the [version](super::consumer::topics::Topics::changed) of the topics that it is for.
@@ -150,7 +150,7 @@ struct Target {
     tasks: BTreeMap<Arc<str>, Tasks>,
 }
 
-/// The soft state of a member.
+/// The volatile state of a member.
 #[derive(Default)]
 struct Report {
     /// It is fenced unless it has revoked its tasks by then.
@@ -257,7 +257,7 @@ impl Request {
     }
 
     /// The estimated bytes that it would add.
-    pub(super) fn growth(&self, replicated: &Replicated, soft: &Volatile) -> usize {
+    pub(super) fn growth(&self, replicated: &Replicated, volatile: &Volatile) -> usize {
         let Some(beat) = self.heartbeat.as_ref().filter(|it| it.epoch >= 0) else { return 0 };
         let group = find(replicated, &self.group).map(|it| it.1);
         let known = group.and_then(|it| it.members.get(&*beat.member));
@@ -268,7 +268,8 @@ impl Request {
             let tasks = topology.plan(&self.view).task_count() * (1 + beat.settings.standbys);
             GROUP_BYTES + topology.bytes() + tasks * TASK_BYTES
         });
-        let report = soft.streams.get(&*self.group).and_then(|it| it.reports.get(&*beat.member));
+        let report =
+            volatile.streams.get(&*self.group).and_then(|it| it.reports.get(&*beat.member));
         let reported = report.map_or(0, |it| it.offsets.len() + it.end_offsets.len());
         let brought: usize = beat.offsets.iter().chain(&beat.end_offsets).map(BTreeMap::len).sum();
         own + topology + brought.saturating_sub(reported) * OFFSET_BYTES
@@ -287,21 +288,21 @@ pub(super) fn find<'a>(
 /// Decides a request about a streams group.
 pub(super) fn decide(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     from: Token,
     Request { group, view, heartbeat, creation_error }: Request,
     out: &mut Outcome<Groups>,
 ) {
-    soft.see(seen, view);
-    if let Some((live, mut why)) = soft.streams.get_mut(&*group).zip(creation_error) {
+    volatile.see(seen, view);
+    if let Some((live, mut why)) = volatile.streams.get_mut(&*group).zip(creation_error) {
         why.truncate(why.floor_char_boundary(CREATION_ERROR_BYTES_MAX));
         live.creation_error = Some(why);
     }
     let sent_epoch = heartbeat.as_ref().map(|it| it.epoch);
     let reply = match heartbeat {
-        Some(beat) => heartbeat::decide(seen, soft, &group, beat, out)
+        Some(beat) => heartbeat::decide(seen, volatile, &group, beat, out)
             .map(|it| Reply::Heartbeat(Box::new(it))),
-        None => describe::describe(seen.replicated, soft, &group)
+        None => describe::describe(seen.replicated, volatile, &group)
             .map(|it| Reply::Described(Box::new(it))),
     };
     // A member must not lose its session because nothing becomes durable for a while.

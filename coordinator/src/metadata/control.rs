@@ -223,7 +223,7 @@ impl<E: Env> Control<E> {
     /// Gives the controller news that is no request, if it is active.
     pub(super) fn tell(&self, news: impl FnOnce(&mut Volatile)) {
         if self.0.quorum.leading().is_ok_and(|term| term.is_some()) {
-            self.0.driver.change_soft(news);
+            self.0.driver.change_volatile(news);
             self.0.driver.wake();
         }
     }
@@ -308,7 +308,7 @@ impl<E: Env> Inner<E> {
             self.in_flight.borrow().complete(result.clone().map_err(told));
             match result {
                 Ok(_) => {}
-                // The soft state may refer to the refused records.
+                // The volatile state may refer to the refused records.
                 Err(ProposeError::NoSpace) => self.driver.reset(),
                 Err(_) => return,
             }

@@ -1,4 +1,4 @@
-//! The driver of every machine. It owns the soft state and the waiting requests, calls the machine,
+//! The driver of every machine. It owns the volatile state and the waiting requests, calls the machine,
 //! and holds replies and effects until the state that they show is committed.
 //!
 //! The replicated state belongs to the [`Log`], whose owner also chooses when the machine decides:
@@ -56,8 +56,8 @@ pub(crate) struct Driver<E: Env, M: Machine, C> {
 }
 
 struct State<M: Machine, C> {
-    soft: M::Volatile,
-    /// [`Machine::begin`] has set `soft` up.
+    volatile: M::Volatile,
+    /// [`Machine::begin`] has set `volatile` up.
     begun: bool,
     next_token: u64,
     /// Undecided requests whose callers wait, by token.
@@ -90,8 +90,8 @@ impl<R, C> Waiter<R, C> {
 impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     /// `sink` receives the effects of committed decisions.
     pub(crate) fn new(env: &E, config: M::Config, sink: impl Fn(M::Effect) + 'static) -> Self {
-        let (soft, queued, waiting) = Default::default();
-        let state = State { soft, begun: false, next_token: 0, queued, waiting, ended: None };
+        let (volatile, queued, waiting) = Default::default();
+        let state = State { volatile, begun: false, next_token: 0, queued, waiting, ended: None };
         let (sink, activity) = (Rc::new(sink), Watch::new(0));
         Driver { env: env.clone(), config: config.into(), sink, state: state.into(), activity }
     }
@@ -147,40 +147,40 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
     }
 
     fn decide_as(&self, log: &mut impl Log<M, C>, token: Token, request: M::Request) {
-        let changes_soft = M::changes_soft(&request);
+        let changes_volatile = M::changes_volatile(&request);
         let decided = self.begin(log).and_then(|()| {
-            self.act(log, |seen, soft, out| M::decide(seen, soft, token, request, out))
+            self.act(log, |seen, volatile, out| M::decide(seen, volatile, token, request, out))
         });
         if let Err(error) = decided {
             if let Some(waiter) = self.state.borrow_mut().waiting.get_mut(&token) {
                 waiter.fail(&error.into());
             }
-            if changes_soft {
+            if changes_volatile {
                 self.reset();
             }
         }
     }
 
-    /// Sets the soft state up if it is new, or does the next step of that. After an error it is new again.
+    /// Sets the volatile state up if it is new, or does the next step of that. After an error it is new again.
     pub(crate) fn begin(&self, log: &mut impl Log<M, C>) -> Result<(), ProposeError> {
         if std::mem::replace(&mut self.state.borrow_mut().begun, true) && !self.is_beginning() {
             return Ok(());
         }
         self.act(log, M::begin).inspect_err(|_| {
             let state = &mut *self.state.borrow_mut();
-            (state.soft, state.begun) = Default::default();
+            (state.volatile, state.begun) = Default::default();
         })
     }
 
-    pub(crate) fn with_soft<T>(&self, look: impl FnOnce(&M::Volatile) -> T) -> T {
-        look(&self.state.borrow().soft)
+    pub(crate) fn with_volatile<T>(&self, look: impl FnOnce(&M::Volatile) -> T) -> T {
+        look(&self.state.borrow().volatile)
     }
 
-    pub(crate) fn change_soft(&self, change: impl FnOnce(&mut M::Volatile)) {
-        change(&mut self.state.borrow_mut().soft);
+    pub(crate) fn change_volatile(&self, change: impl FnOnce(&mut M::Volatile)) {
+        change(&mut self.state.borrow_mut().volatile);
     }
 
-    /// Whether its soft state is set up, and has no request parked in it.
+    /// Whether its volatile state is set up, and has no request parked in it.
     pub(crate) fn is_steady(&self) -> bool {
         let is_parked =
             self.state.borrow().waiting.values().any(|it| matches!(it, Waiter::Open(Some(_))));
@@ -192,24 +192,24 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         self.state.borrow().waiting.is_empty() && Rc::strong_count(&self.sink) == 1
     }
 
-    /// Takes the soft state and the next token. The state may still name the tokens of callers that have left.
-    pub(crate) fn take_soft(&self) -> (M::Volatile, u64) {
+    /// Takes the volatile state and the next token. The state may still name the tokens of callers that have left.
+    pub(crate) fn take_volatile(&self) -> (M::Volatile, u64) {
         let state = &mut *self.state.borrow_mut();
-        (std::mem::take(&mut state.soft), state.next_token)
+        (std::mem::take(&mut state.volatile), state.next_token)
     }
 
-    pub(crate) fn put_soft(&self, soft: M::Volatile, next_token: u64) {
+    pub(crate) fn put_volatile(&self, volatile: M::Volatile, next_token: u64) {
         let state = &mut *self.state.borrow_mut();
-        (state.soft, state.next_token, state.begun) = (soft, next_token, true);
+        (state.volatile, state.next_token, state.begun) = (volatile, next_token, true);
     }
 
-    /// Ends a [`Driver::sleep`]: the soft state has another deadline.
+    /// Ends a [`Driver::sleep`]: the volatile state has another deadline.
     pub(crate) fn wake(&self) {
         self.activity.raise(self.activity.value() + 1);
     }
 
     pub(crate) fn is_beginning(&self) -> bool {
-        M::is_beginning(&self.state.borrow().soft)
+        M::is_beginning(&self.state.borrow().volatile)
     }
 
     pub(crate) fn has_begun(&self) -> bool {
@@ -218,10 +218,10 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
 
     /// When the machine's next timer is due.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        M::deadline(&self.state.borrow().soft)
+        M::deadline(&self.state.borrow().volatile)
     }
 
-    /// Runs the timers that are due. After an error the soft state may refer to refused records.
+    /// Runs the timers that are due. After an error the volatile state may refer to refused records.
     pub(crate) fn expire(&self, log: &mut impl Log<M, C>) -> Result<(), ProposeError> {
         self.begin(log)?;
         if self.is_beginning() { Ok(()) } else { self.act(log, M::expire) }
@@ -254,7 +254,7 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         let mut out = Outcome::default();
         act(
             Observed { replicated: &*log.replicated(), config: &self.config.borrow(), at },
-            &mut self.state.borrow_mut().soft,
+            &mut self.state.borrow_mut().volatile,
             &mut out,
         );
         if !out.records.is_empty() {
@@ -295,10 +295,10 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         }
     }
 
-    /// Drops the soft state and fails the requests that were parked in it. Queued requests stay.
+    /// Drops the volatile state and fails the requests that were parked in it. Queued requests stay.
     pub(crate) fn reset(&self) {
         let state = &mut *self.state.borrow_mut();
-        (state.soft, state.begun) = Default::default();
+        (state.volatile, state.begun) = Default::default();
         for (token, waiter) in &mut state.waiting {
             if state.queued.binary_search_by_key(token, |(token, _)| *token).is_err() {
                 waiter.fail(&RequestError::Lost);
@@ -306,11 +306,11 @@ impl<E: Env, M: Machine, C: PendingCommit> Driver<E, M, C> {
         }
     }
 
-    /// Drops the soft state and fails all parked and queued requests. A held reply still depends
+    /// Drops the volatile state and fails all parked and queued requests. A held reply still depends
     /// on its commit alone.
     pub(crate) fn fail_all(&self, error: &RequestError) {
         let state = &mut *self.state.borrow_mut();
-        (state.soft, state.begun, state.queued) = Default::default();
+        (state.volatile, state.begun, state.queued) = Default::default();
         state.waiting.values_mut().for_each(|waiter| waiter.fail(error));
     }
 

@@ -1,4 +1,4 @@
-//! Lets a machine go on in another runtime of the same leadership, without a load. So it keeps its soft state: sessions,
+//! Lets a machine go on in another runtime of the same leadership, without a load. So it keeps its volatile state: sessions,
 //! timers, and rebalances that are under way.
 
 use engine::env::{Env, Queue};
@@ -12,7 +12,7 @@ pub struct Suspended<M: Machine> {
     epoch: LeaderEpoch,
     applied: Offset,
     replicated: M::Replicated,
-    soft: M::Volatile,
+    volatile: M::Volatile,
     next_token: u64,
 }
 
@@ -32,13 +32,14 @@ impl<E: Env, M: Machine> Runtime<E, M> {
     pub fn suspend(&self) -> Suspended<M> {
         assert!(self.is_at_rest(), "the caller has checked it in this turn");
         let inner = &self.0;
-        let (replicated, (soft, next_token)) = (inner.replicated.take(), inner.driver.take_soft());
+        let (replicated, (volatile, next_token)) =
+            (inner.replicated.take(), inner.driver.take_volatile());
         inner.end(RequestError::NotCoordinator);
         Suspended {
             epoch: self.epoch(),
             applied: inner.applied.get(),
             replicated,
-            soft,
+            volatile,
             next_token,
         }
     }
@@ -55,7 +56,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         }
         inner.replicated.replace(state.replicated);
         inner.applied.set(state.applied);
-        inner.driver.put_soft(state.soft, state.next_token);
+        inner.driver.put_volatile(state.volatile, state.next_token);
         inner.replaying.set(false);
         inner.replays.raise(1);
         inner.driver.wake();

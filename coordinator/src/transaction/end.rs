@@ -13,7 +13,7 @@ use crate::machine::{Observed, Outcome};
 /// Decides a transaction for its client. Returns the producer of the next one.
 pub(super) fn end(
     seen: Observed<'_, Transactions>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     end: EndTxn,
     out: &mut Outcome<Transactions>,
 ) -> Result<Producer, Fault> {
@@ -73,14 +73,14 @@ pub(super) fn end(
         bumped: bumps,
         ..(**known).clone()
     };
-    Ok(decide(soft, id, decided, out))
+    Ok(decide(volatile, id, decided, out))
 }
 
 /// Aborts an open transaction and fences its producer. `goes_on`: the same producer may go on with
 /// the next epoch; otherwise another one takes over.
 pub(super) fn fence(
     seen: Observed<'_, Transactions>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     id: &Arc<str>,
     known: &Transaction,
     goes_on: bool,
@@ -97,17 +97,17 @@ pub(super) fn fence(
         bumped: goes_on,
         ..known.clone()
     };
-    decide(soft, id, aborted, out);
+    decide(volatile, id, aborted, out);
 }
 
 /// Records a decision and emits its markers. Returns the client's producer from now on.
 fn decide(
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     id: &Arc<str>,
     decided: Transaction,
     out: &mut Outcome<Transactions>,
 ) -> Producer {
-    soft.timers.unset(&Alarm::Timeout(id.clone()));
+    volatile.timers.unset(&Alarm::Timeout(id.clone()));
     let client = decided.client();
     if decided.partitions.is_empty() {
         remember(id, decided.completed(decided.updated), out);

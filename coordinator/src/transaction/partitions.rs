@@ -16,7 +16,7 @@ use crate::primitives::STRING_BYTES_MAX;
 /// Decides for one transaction after the other.
 pub(super) fn add(
     seen: Observed<'_, Transactions>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     all: Vec<AddPartitions>,
     out: &mut Outcome<Transactions>,
 ) -> Vec<(String, Result<Missing, Fault>)> {
@@ -29,7 +29,7 @@ pub(super) fn add(
         };
         let added = match is_decided {
             true => Err(Fault::ConcurrentTransactions),
-            false => add_one(seen, soft, &one, &mut room, out),
+            false => add_one(seen, volatile, &one, &mut room, out),
         };
         (one.transactional_id, added)
     };
@@ -38,7 +38,7 @@ pub(super) fn add(
 
 fn add_one(
     seen: Observed<'_, Transactions>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     add: &AddPartitions,
     room: &mut usize,
     out: &mut Outcome<Transactions>,
@@ -95,8 +95,8 @@ fn add_one(
     }
     *room -= bytes;
     if begins {
-        soft.before.remove(id);
-        soft.watch(seen, id, &grown);
+        volatile.before.remove(id);
+        volatile.watch(seen, id, &grown);
     }
     remember(id, grown, out);
     Ok(Missing::new())

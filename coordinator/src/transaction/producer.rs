@@ -15,7 +15,7 @@ use crate::primitives::STRING_BYTES_MAX;
 /// The producer that the transactional id has from now on.
 pub(super) fn init(
     seen: Observed<'_, Transactions>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     init: InitProducerId,
     out: &mut Outcome<Transactions>,
 ) -> Result<Producer, Fault> {
@@ -32,7 +32,7 @@ pub(super) fn init(
         remember(&id, Transaction::new(producer, init.timeout_ms, seen.at.wall), out);
         return Ok(producer);
     };
-    let before = known.ended().map(|ended| ended.epoch).or(soft.before.get(id).copied());
+    let before = known.ended().map(|ended| ended.epoch).or(volatile.before.get(id).copied());
     let step = init.expected.map_or(Ok(Step::Renew), |expected| step(known, before, expected))?;
     match known.state {
         State::PrepareCommit | State::PrepareAbort => Err(Fault::ConcurrentTransactions),
@@ -42,7 +42,7 @@ pub(super) fn init(
                 return Err(Fault::ProducerFenced);
             }
             // The client asks again, and has the id once the transaction is aborted.
-            end::fence(seen, soft, id, known, init.expected.is_some(), out);
+            end::fence(seen, volatile, id, known, init.expected.is_some(), out);
             Err(Fault::ConcurrentTransactions)
         }
         _ if step == Step::Repeat => Ok(known.producer),
@@ -57,8 +57,8 @@ pub(super) fn init(
                 present => (present, None),
             };
             match init.expected {
-                Some(expected) => _ = soft.before.insert(id.clone(), expected.epoch),
-                None => _ = soft.before.remove(id),
+                Some(expected) => _ = volatile.before.insert(id.clone(), expected.epoch),
+                None => _ = volatile.before.remove(id),
             }
             let updated = known.after(seen.at.wall);
             let renewed = Transaction::new(producer, init.timeout_ms, updated);

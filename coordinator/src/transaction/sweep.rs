@@ -14,33 +14,33 @@ use crate::machine::{Observed, Outcome};
 const TOMBSTONE_BYTES: usize = 64;
 
 /// The next walk begins an interval from now.
-pub(super) fn begin(seen: Observed<'_, Transactions>, soft: &mut Volatile) {
+pub(super) fn begin(seen: Observed<'_, Transactions>, volatile: &mut Volatile) {
     let pause = seen.config.id_expiration_check.max(STEP_PAUSE);
-    soft.timers.set(Alarm::Sweep, seen.at.now.after(pause));
+    volatile.timers.set(Alarm::Sweep, seen.at.now.after(pause));
 }
 
 /// Looks at some more ids.
 pub(super) fn step(
     seen: Observed<'_, Transactions>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     out: &mut Outcome<Transactions>,
 ) {
-    let from = soft.swept.take().map_or(Bound::Unbounded, Bound::Excluded);
+    let from = volatile.swept.take().map_or(Bound::Unbounded, Bound::Excluded);
     let mut room = seen.config.records_bytes_max;
     for (looks, (id, transaction)) in
         seen.replicated.range::<Arc<str>, _>((from, Bound::Unbounded)).enumerate()
     {
         if expires(seen, transaction) {
             out.record(Record::Transaction(id.clone(), None));
-            soft.before.remove(id);
+            volatile.before.remove(id);
             room = room.saturating_sub(id.len() + TOMBSTONE_BYTES);
         }
         if looks + 1 >= LOOKS_MAX || out.records.len() >= TOMBSTONES_MAX || room == 0 {
-            soft.swept = Some(id.clone());
-            return soft.timers.set(Alarm::Sweep, seen.at.now.after(STEP_PAUSE));
+            volatile.swept = Some(id.clone());
+            return volatile.timers.set(Alarm::Sweep, seen.at.now.after(STEP_PAUSE));
         }
     }
-    begin(seen, soft);
+    begin(seen, volatile);
 }
 
 fn expires(seen: Observed<'_, Transactions>, transaction: &Transaction) -> bool {

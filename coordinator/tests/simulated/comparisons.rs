@@ -46,7 +46,7 @@ fn report(c: &mut Alone, broker: i32, end: u64) -> Option<i32> {
     let known = c.cluster.broker(BrokerId(broker)).unwrap();
     let mut report = Report::new(known.id, known.epoch);
     report.logs.insert(id, log);
-    c.soft.on_report(report);
+    c.volatile.on_report(report);
     c.beat(broker);
     c.partition("t", 0).leader.map(|leader| leader.0)
 }
@@ -133,7 +133,7 @@ fn the_default_minimum_bears_the_loss_of_one_disk_but_not_of_two() {
 #[test]
 fn two_brokers_that_return_to_a_new_controller_do_not_wait_for_the_third() {
     let mut c = three(None);
-    c.soft = Default::default();
+    c.volatile = Default::default();
     for broker in [1, 2] {
         let mut crashed = run(broker, 2, &[run_id(broker, 1)]);
         crashed.features.insert(STARTED_UNCLEAN.into(), FeatureRange::OFF);

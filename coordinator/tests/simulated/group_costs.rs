@@ -46,7 +46,7 @@ fn large_groups_begin_their_generations_and_are_taken_up_in_steps() {
     let join = Join { takes_member_id: false, ..consumer_of(&["topic"; 50_000]) };
     let joins = groups.iter().map(|group| g.join(Join { group: group.clone(), ..join.clone() }));
     let joins = Vec::from_iter(joins);
-    g.now = Groups::deadline(&g.soft).expect("they wait for more members");
+    g.now = Groups::deadline(&g.volatile).expect("they wait for more members");
     for answered in 1..=groups.len() {
         g.act(Groups::expire);
         assert_eq!(g.replies.len(), answered);
@@ -57,7 +57,7 @@ fn large_groups_begin_their_generations_and_are_taken_up_in_steps() {
     }
     g.fail_over();
     let mut steps = 1;
-    while Groups::is_beginning(&g.soft) {
+    while Groups::is_beginning(&g.volatile) {
         g.act(Groups::begin);
         steps += 1;
     }

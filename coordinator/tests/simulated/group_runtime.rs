@@ -195,7 +195,7 @@ fn a_member_is_never_unknown_while_large_groups_are_taken_up() {
         _ = partition.assign(leadership(ME, 2, 2, &[ME])).await;
         let second = lead(&env, &partition);
         last_lives(&second).await;
-        // A decision that the log refuses drops the soft state, and that is taken up anew.
+        // A decision that the log refuses drops the volatile state, and that is taken up anew.
         node.disk().set_capacity(Some(1));
         // A store trusts its last look at the volume for a moment.
         pause(&env, 100).await;
@@ -275,7 +275,7 @@ fn while_too_few_replicas_are_in_sync_members_live_on_and_nothing_is_written() {
             let (group, member) = ("g".into(), joined.member.clone());
             let beat = Heartbeat { group, member, generation: 1, ..Heartbeat::default() };
             let answer = runtime.request(Request::Heartbeat(beat)).await.unwrap();
-            assert_eq!(answer.reply, Reply::Heartbeat(Ok(())), "soft state was not lost");
+            assert_eq!(answer.reply, Reply::Heartbeat(Ok(())), "volatile state was not lost");
             assert_eq!(fetch(&runtime).await, Ok(Some(5)));
         }
         assert_eq!(partition.log().end(), end);

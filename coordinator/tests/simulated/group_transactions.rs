@@ -34,7 +34,7 @@ fn commit(g: &mut Alone, producer: ProducerId, commit: CommitOffsets) -> Result<
     let wall = Timestamp(1_000_000 + (g.now.nanos() / 1_000_000) as i64);
     let at = Moment { now: g.now, wall, ages_by: wall, random: [0, 0] };
     let seen = Observed { replicated: &g.replicated, config: &g.config, at };
-    Groups::decide(seen, &mut g.soft, Token(0), Request::CommitOffsets(commit), &mut out);
+    Groups::decide(seen, &mut g.volatile, Token(0), Request::CommitOffsets(commit), &mut out);
     for record in &out.records {
         Groups::apply_pending(&mut g.replicated, Offset::new(g.log.len() as u64), producer, record);
         // A placeholder takes its offset; a plain replay of the log skips it.
@@ -240,7 +240,7 @@ fn the_size_of_each_group_comes_once_and_in_order() {
             commit(&mut g, A, offsets()).unwrap();
         }
     }
-    let sizes = |from| Vec::from_iter(Groups::sizes(&g.replicated, &g.soft, from));
+    let sizes = |from| Vec::from_iter(Groups::sizes(&g.replicated, &g.volatile, from));
     let all = sizes(Bound::Unbounded);
     assert_eq!(all, [("a", all[0].1), ("b", all[1].1), ("c", all[0].1 + all[1].1)]);
     assert_eq!(sizes(Bound::Included("b")), all[1..]);

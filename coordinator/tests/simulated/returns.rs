@@ -127,7 +127,7 @@ fn the_time_is_that_of_most_clocks() {
     assert_eq!(beat(&mut c, 1, 1_400), Some(Timestamp(1_501)), "the others' go on");
     assert_eq!(beat(&mut c, 1, -DAY), None, "only one is left that is right");
     // A controller that has not heard of all does not know yet.
-    c.soft = Default::default();
+    c.volatile = Default::default();
     assert_eq!(beat(&mut c, 3, 10 * DAY), None);
     assert_eq!(beat(&mut c, 2, 2_000), None);
     assert_eq!(beat(&mut c, 1, 2_000), Some(Timestamp(2_000)));

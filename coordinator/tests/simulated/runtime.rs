@@ -279,7 +279,7 @@ fn records_that_are_too_large_are_refused_and_the_machine_goes_on() {
             assert_eq!(asked, Err(RequestError::Refused(ProposeError::TooLarge { max })));
         };
         let (parked, ()) = zip(parked, too_large).await;
-        assert_eq!(parked, Err(RequestError::Lost), "soft state went with the decision");
+        assert_eq!(parked, Err(RequestError::Lost), "volatile state went with the decision");
         runtime.request(Ask::Ballast(BATCH_BYTES_MAX as usize - 200)).await.unwrap();
         assert_eq!(runtime.request(Ask::Add(1)).await.unwrap().reply, Said::Now(2));
     });

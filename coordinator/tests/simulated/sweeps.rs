@@ -20,7 +20,7 @@ fn partitions(c: &Alone) -> impl Iterator<Item = (TopicPartition, &Partition)> {
 }
 
 fn is_due(c: &Alone) -> bool {
-    Controller::deadline(&c.soft).is_some_and(|due| due <= c.now)
+    Controller::deadline(&c.volatile).is_some_and(|due| due <= c.now)
 }
 
 /// One decision, which must be short. Returns its replies.
@@ -76,7 +76,7 @@ fn run(seed: u64) {
         let epoch = c.cluster.broker(broker).map(|it| it.epoch);
         let request = match random.index(40) {
             0 => {
-                c.soft = Volatile::default();
+                c.volatile = Volatile::default();
                 Some(Request::PurgedTopics { broker, topics: Vec::new() })
             }
             1 => Some(Request::UnregisterBroker { broker }),
@@ -92,7 +92,7 @@ fn run(seed: u64) {
                 Some(Request::RegisterBroker(emptied))
             }
             4..6 => {
-                epoch.into_iter().for_each(|epoch| c.soft.on_death(broker, epoch));
+                epoch.into_iter().for_each(|epoch| c.volatile.on_death(broker, epoch));
                 None
             }
             6..12 => epoch.map(|epoch| {
@@ -133,7 +133,7 @@ fn a_broker_with_120_000_replicas_leaves_and_returns_in_short_entries() {
         assert_eq!(c.create_one(topic(&format!("t{number}"), 10_000, 3)), None);
     }
     let (broker, mut steps) = (BrokerId(1), 0);
-    c.soft.on_death(broker, c.cluster.broker(broker).unwrap().epoch);
+    c.volatile.on_death(broker, c.cluster.broker(broker).unwrap().epoch);
     while is_due(&c) {
         turn(&mut c, None);
         steps += 1;

@@ -89,7 +89,7 @@ impl<E: NetEnv> Host<E, Groups> {
         let bytes = records_bytes_max(shard, OFFSETS_TOPIC);
         for running in self.machines.borrow().values() {
             running.runtime.configure(|config| set_records_bytes_max(config, bytes));
-            running.runtime.change_soft(|soft| soft.on_topics(&view));
+            running.runtime.change_volatile(|volatile| volatile.on_topics(&view));
         }
     }
 

@@ -42,8 +42,9 @@ pub(super) fn admit<E: NetEnv, M: Coordinator<E>>(
     tenant: Tenant,
     request: &mut M::Request,
 ) -> Result<(), ErrorCode> {
-    let estimate =
-        |request: &_| machine.with_state(|replicated, soft| M::growth(replicated, soft, request));
+    let estimate = |request: &_| {
+        machine.with_state(|replicated, volatile| M::growth(replicated, volatile, request))
+    };
     let wanted = estimate(request);
     if wanted == 0 || machine.is_loading() {
         return Ok(());
@@ -110,8 +111,8 @@ async fn bytes_of<E: NetEnv, M: Coordinator<E>>(shard: &Shard<E>) -> usize {
     for (_, machine) in M::host(shard).all() {
         let mut from = Some(Bound::Unbounded::<String>);
         while let Some(first) = from.take() {
-            machine.with_state(|replicated, soft| {
-                let mut sizes = M::sizes(replicated, soft, first.as_ref().map(String::as_str));
+            machine.with_state(|replicated, volatile| {
+                let mut sizes = M::sizes(replicated, volatile, first.as_ref().map(String::as_str));
                 bytes += sizes.by_ref().take(STEP_KEYS_MAX).map(|(_, size)| size).sum::<usize>();
                 from = sizes.next().map(|(key, _)| Bound::Included(key.to_owned()));
             });

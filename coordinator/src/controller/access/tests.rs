@@ -18,7 +18,7 @@ const INVALID: Option<RefusalKind> = Some(RefusalKind::RequestInvalid);
 #[derive(Default)]
 struct Bench {
     cluster: Cluster,
-    soft: Volatile,
+    volatile: Volatile,
     now_ms: i64,
 }
 
@@ -43,8 +43,10 @@ impl Bench {
         let seen = Observed { replicated: &self.cluster, config: &Config::default(), at };
         let mut out = Outcome::default();
         match request.map(|request| Request::decode(&request.encode()).unwrap()) {
-            Some(one) => Controller::decide(seen, &mut self.soft, machine::Token(0), one, &mut out),
-            None => Controller::expire(seen, &mut self.soft, &mut out),
+            Some(one) => {
+                Controller::decide(seen, &mut self.volatile, machine::Token(0), one, &mut out)
+            }
+            None => Controller::expire(seen, &mut self.volatile, &mut out),
         }
         for bytes in out.records.iter().map(Record::encode) {
             assert_eq!(Record::version_needed(&bytes), Some(ACCESS));

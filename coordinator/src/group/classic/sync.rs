@@ -131,7 +131,7 @@ impl Live {
         self.members.iter().map(member).sum::<usize>() + MEMBER_OVERHEAD
     }
 
-    /// Decides a heartbeat. Success is soft state and returns at once: a member must not be
+    /// Decides a heartbeat. Success is volatile state and returns at once: a member must not be
     /// declared dead because nothing becomes durable for a while.
     pub(in crate::group) fn heartbeat(
         &mut self,

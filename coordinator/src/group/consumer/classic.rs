@@ -12,7 +12,7 @@ use super::embedded::{self, CONSUMER, Subscription};
 use super::heartbeat::{find, replace};
 use super::pending::{DEPARTURE_BYTES_MAX, PendingGroup};
 use super::records::{ClassicMember, Current, MemberState, MemberValue};
-use super::soft::{Alarm, millis};
+use super::volatile::{Alarm, millis};
 use super::{ConsumerContext, ConsumerGroup, Effects, Fault, Volatile};
 use crate::group::GROUP_PROTOCOLS_MAX;
 use crate::group::config::RECORDS_BYTES_MAX;
@@ -67,7 +67,7 @@ pub struct Present {
 pub fn join(
     name: &Arc<str>,
     group: &ConsumerGroup,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     inputs: ConsumerContext<'_>,
     join: Join,
     out: &mut Effects,
@@ -124,7 +124,7 @@ pub fn join(
     if let Some(old) = place.filter(|old| **old != id) {
         let old = old.clone();
         replaced_another_kind = group.member(&old).is_some_and(|old| old.classic.is_none());
-        replace(&mut pending, soft, &old, &id);
+        replace(&mut pending, volatile, &old, &id);
     }
     let is_new = pending.group().member(&id).is_none();
     // Trust the partitions that the member reports, from any generation: no other member gets one
@@ -132,19 +132,19 @@ pub fn join(
     let owned = by_id(&said.owned, inputs.topics);
     let (session_ms, rebalance_ms) = (join.session_ms, join.rebalance_ms);
     let bump = pending.update_member(&id, member(join, said)) || is_new;
-    pending.advance(soft, bump);
-    let Some(after) = pending.reconcile(soft, &id, Some(&owned)) else {
+    pending.advance(volatile, bump);
+    let Some(after) = pending.reconcile(volatile, &id, Some(&owned)) else {
         return Err(Fault::UnknownMemberId);
     };
-    pending.check_size(soft, None)?;
-    if replaced_another_kind && pending.downgrade(soft, out) {
+    pending.check_size(volatile, None)?;
+    if replaced_another_kind && pending.downgrade(volatile, out) {
         pending.finish(out);
         return Ok(Joined { member: id.to_string(), generation: after.epoch, protocol });
     }
     pending.finish(out);
-    soft.unset(&id, Alarm::Join);
-    soft.set(&id, Alarm::Sync, inputs.at.now.after(millis(rebalance_ms)));
-    soft.set(&id, Alarm::Session, inputs.at.now.after(millis(session_ms)));
+    volatile.unset(&id, Alarm::Join);
+    volatile.set(&id, Alarm::Sync, inputs.at.now.after(millis(rebalance_ms)));
+    volatile.set(&id, Alarm::Session, inputs.at.now.after(millis(session_ms)));
     Ok(Joined { member: id.to_string(), generation: after.epoch, protocol })
 }
 
@@ -196,7 +196,7 @@ fn find_classic<'g>(group: &'g ConsumerGroup, present: &Present) -> Result<Found
 /// is the protocol that the member names, if any.
 pub fn sync(
     group: &ConsumerGroup,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     inputs: ConsumerContext<'_>,
     present: &Present,
     protocol: Option<&str>,
@@ -208,13 +208,14 @@ pub fn sync(
     }
     // A member that is revoking partitions has already rejoined. Its next rebalance begins with a
     // heartbeat.
-    if is_behind(group, soft, inputs, &current) && current.state != MemberState::UnrevokedPartitions
+    if is_behind(group, volatile, inputs, &current)
+        && current.state != MemberState::UnrevokedPartitions
     {
-        rejoin(soft, &id, value, inputs);
+        rejoin(volatile, &id, value, inputs);
         return Err(Fault::RebalanceInProgress);
     }
-    soft.unset(&id, Alarm::Sync);
-    soft.watch(&id, value, &inputs.times, inputs.at.now);
+    volatile.unset(&id, Alarm::Sync);
+    volatile.watch(&id, value, &inputs.times, inputs.at.now);
     let partitions = by_name(&current.partitions(), inputs.topics);
     Ok(embedded::write_assignment(version_of(classic), &partitions))
 }
@@ -223,13 +224,13 @@ pub fn sync(
 /// on, the member must revoke partitions, or partitions that it waits for are free.
 pub fn heartbeat(
     group: &ConsumerGroup,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     inputs: ConsumerContext<'_>,
     present: &Present,
 ) -> Result<(), Fault> {
     let Found { id, current, value, .. } = find_classic(group, present)?;
-    soft.watch(&id, value, &inputs.times, inputs.at.now);
-    let has_to = is_behind(group, soft, inputs, &current)
+    volatile.watch(&id, value, &inputs.times, inputs.at.now);
+    let has_to = is_behind(group, volatile, inputs, &current)
         || match current.state {
             MemberState::UnrevokedPartitions => true,
             MemberState::UnreleasedPartitions => {
@@ -241,7 +242,7 @@ pub fn heartbeat(
     if !has_to {
         return Ok(());
     }
-    rejoin(soft, &id, value, inputs);
+    rejoin(volatile, &id, value, inputs);
     Err(Fault::RebalanceInProgress)
 }
 
@@ -249,16 +250,21 @@ pub fn heartbeat(
 /// target. A due one counts here, because the group may have no member whose heartbeat computes it.
 fn is_behind(
     group: &ConsumerGroup,
-    soft: &Volatile,
+    volatile: &Volatile,
     inputs: ConsumerContext<'_>,
     current: &Current,
 ) -> bool {
-    let is_due = soft.may_assign(&inputs.times, inputs.at.now);
+    let is_due = volatile.may_assign(&inputs.times, inputs.at.now);
     current.epoch < if is_due { group.epoch() } else { group.target_epoch() }
 }
 
-fn rejoin(soft: &mut Volatile, id: &Arc<str>, value: &MemberValue, inputs: ConsumerContext<'_>) {
-    soft.set_once(id, Alarm::Join, inputs.at.now.after(millis(value.rebalance_ms)));
+fn rejoin(
+    volatile: &mut Volatile,
+    id: &Arc<str>,
+    value: &MemberValue,
+    inputs: ConsumerContext<'_>,
+) {
+    volatile.set_once(id, Alarm::Join, inputs.at.now.after(millis(value.rebalance_ms)));
 }
 
 /// LeaveGroup from a consumer group, for members of either protocol: by id, or by
@@ -266,7 +272,7 @@ fn rejoin(soft: &mut Volatile, id: &Arc<str>, value: &MemberValue, inputs: Consu
 pub fn leave(
     name: &Arc<str>,
     group: &ConsumerGroup,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     inputs: ConsumerContext<'_>,
     leavers: &[(String, Option<String>)],
     out: &mut Effects,
@@ -288,12 +294,12 @@ pub fn leave(
         if bytes >= DEPARTURE_BYTES_MAX {
             return Err(Fault::GroupTooLarge);
         }
-        bytes += pending.remove_member(&id, soft);
+        bytes += pending.remove_member(&id, volatile);
         Ok(())
     };
     let results = leavers.iter().map(&mut one).collect();
     if bytes > 0 {
-        pending.settle(soft, out);
+        pending.settle(volatile, out);
     }
     results
 }

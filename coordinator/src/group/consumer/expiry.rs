@@ -11,20 +11,20 @@ use super::{ConsumerContext, ConsumerGroup, Effects, Volatile};
 pub fn expire(
     name: &Arc<str>,
     group: &ConsumerGroup,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     inputs: ConsumerContext<'_>,
     out: &mut Effects,
 ) {
     let mut pending = PendingGroup::new(name, Some(group), inputs);
     let mut bytes = 0;
     while bytes < inputs.config.records_bytes_max
-        && let Some(id) = soft.due(inputs.at.now)
+        && let Some(id) = volatile.due(inputs.at.now)
     {
         if pending.group().member(&id).is_some() {
-            bytes += pending.remove_member(&id, soft);
+            bytes += pending.remove_member(&id, volatile);
         }
     }
     if bytes > 0 {
-        pending.settle(soft, out);
+        pending.settle(volatile, out);
     }
 }

@@ -75,12 +75,12 @@ pub struct HeartbeatReply {
 }
 
 /// Decides one heartbeat for the group `name`, which is `group` (`None`: there is no such group).
-/// `soft` is the group's soft state. For a missing group it is new, and the caller keeps it only if
+/// `volatile` is the group's volatile state. For a missing group it is new, and the caller keeps it only if
 /// there are records.
 pub fn heartbeat(
     name: &Arc<str>,
     group: Option<&ConsumerGroup>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     inputs: ConsumerContext<'_>,
     mut beat: Heartbeat,
     out: &mut Effects,
@@ -90,7 +90,7 @@ pub fn heartbeat(
         (None, JOIN_EPOCH) => {}
         (None, _) => return Err(Fault::GroupIdNotFound),
         (Some(group), LEAVE_EPOCH | AWAY_EPOCH) => {
-            return leave(name, group, soft, inputs, &beat, out);
+            return leave(name, group, volatile, inputs, &beat, out);
         }
         (Some(group), _) if group.epoch == i32::MAX => {
             return Err(Fault::InvalidRequest("the group has used up its epochs; delete it"));
@@ -101,7 +101,7 @@ pub fn heartbeat(
         let [high, low] = inputs.at.random;
         beat.member = TopicId::random(high, low).to_string();
     }
-    join_or_stay(name, group, soft, inputs, &beat, out)
+    join_or_stay(name, group, volatile, inputs, &beat, out)
 }
 
 fn check(name: &str, beat: &Heartbeat, inputs: ConsumerContext<'_>) -> Result<(), Fault> {
@@ -152,7 +152,7 @@ fn check(name: &str, beat: &Heartbeat, inputs: ConsumerContext<'_>) -> Result<()
 fn join_or_stay(
     name: &Arc<str>,
     group: Option<&ConsumerGroup>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     inputs: ConsumerContext<'_>,
     beat: &Heartbeat,
     out: &mut Effects,
@@ -184,19 +184,19 @@ fn join_or_stay(
     }
 
     if let Some(old) = &predecessor {
-        replace(&mut pending, soft, old, &id);
+        replace(&mut pending, volatile, old, &id);
     }
     let before = pending.group().current(&id);
     let bump = pending.update_member(&id, member) || (is_new && predecessor.is_none());
-    pending.advance(soft, bump);
-    let Some(after) = pending.reconcile(soft, &id, beat.owned.as_ref()) else {
+    pending.advance(volatile, bump);
+    let Some(after) = pending.reconcile(volatile, &id, beat.owned.as_ref()) else {
         // The change is discarded, so the topics must be checked again.
-        soft.look_again(group);
+        volatile.look_again(group);
         return Err(Fault::FencedMemberEpoch { epoch: before.epoch, received: beat.epoch });
     };
-    pending.check_size(soft, brought.as_deref())?;
+    pending.check_size(volatile, brought.as_deref())?;
     let member = pending.group().member(&id).cloned().expect("it was just put there");
-    soft.watch(&id, &member, &inputs.times, inputs.at.now);
+    volatile.watch(&id, &member, &inputs.times, inputs.at.now);
 
     let subscribes = beat.topics.is_some() || beat.pattern.is_some();
     let says_all = beat.rebalance_ms.is_some() && subscribes && beat.owned.is_some();
@@ -284,7 +284,7 @@ fn predecessor(
 /// Gives the place of `old`, and all that it had, to `new`, which begins in epoch 0.
 pub(super) fn replace(
     pending: &mut PendingGroup<'_>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     old: &Arc<str>,
     new: &Arc<str>,
 ) {
@@ -298,7 +298,7 @@ pub(super) fn replace(
         assigned: current.assigned.clone(),
         revoking: Default::default(),
     };
-    soft.forget(old);
+    volatile.forget(old);
     if old != new && !is_active(Mutant::StaticChangeForgotten) {
         pending.put(Change::Current(old.clone(), None));
         pending.put(Change::Target(old.clone(), None));
@@ -339,7 +339,7 @@ fn merge(known: Option<&MemberValue>, beat: &Heartbeat) -> MemberValue {
 fn leave(
     name: &Arc<str>,
     group: &ConsumerGroup,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     inputs: ConsumerContext<'_>,
     beat: &Heartbeat,
     out: &mut Effects,
@@ -356,12 +356,12 @@ fn leave(
             revoking: Default::default(),
             ..(*current).clone()
         };
-        soft.unset(&id, super::soft::Alarm::Rebalance);
+        volatile.unset(&id, super::volatile::Alarm::Rebalance);
         pending.put(Change::Current(id.clone(), Some(Arc::new(away))));
         pending.finish(out);
     } else {
-        pending.remove_member(&id, soft);
-        pending.settle(soft, out);
+        pending.remove_member(&id, volatile);
+        pending.settle(volatile, out);
     }
     Ok(HeartbeatReply {
         member: beat.member.clone(),

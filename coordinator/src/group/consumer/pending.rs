@@ -8,8 +8,8 @@ use super::convert::{ClassicConsumer, ClassicGroup};
 use super::names::{GROUP_NAMES_MAX, GROUP_WISHES_MAX};
 use super::patterns::{Amount, Found, Seen};
 use super::records::{Change, Current, GroupValue, MemberValue, PatternValue};
-use super::soft::Volatile;
 use super::topics::{Postponed, Topics, UNKNOWN};
+use super::volatile::Volatile;
 use super::{ConsumerConfig, ConsumerGroup, Fault, Mutant, Record, Times};
 use crate::group::assignor::Partitions;
 use crate::limits::BATCH_BYTES_MAX;
@@ -125,9 +125,9 @@ impl<'a> PendingGroup<'a> {
 
     /// Removes a member and all its stored state. Returns the size of the records for that, in
     /// bytes.
-    pub(super) fn remove_member(&mut self, id: &Arc<str>, soft: &mut Volatile) -> usize {
+    pub(super) fn remove_member(&mut self, id: &Arc<str>, volatile: &mut Volatile) -> usize {
         let first = self.changes.len();
-        soft.forget(id);
+        volatile.forget(id);
         if self.group().currents.contains_key(id) {
             self.put(Change::Current(id.clone(), None));
         }
@@ -150,17 +150,17 @@ impl<'a> PendingGroup<'a> {
 
     /// Stores the known matches of the members' patterns, as far as there is room. Returns whether none is left
     /// for a later request.
-    fn resolve_patterns(&mut self, soft: &mut Volatile, seen: Seen) -> bool {
+    fn resolve_patterns(&mut self, volatile: &mut Volatile, seen: Seen) -> bool {
         let (topics, group) = (self.inputs.topics, self.before);
         let follows = topics.postponed() == Postponed::Nothing;
-        let due = group.map(|it| it.to_compare(soft, seen, |text| topics.matching(text)));
+        let due = group.map(|it| it.to_compare(volatile, seen, |text| topics.matching(text)));
         let (due, are_all) = due.unwrap_or((Vec::new(), true));
         let is_new = |text: &Arc<str>| !self.group().patterns.contains_key(text);
         let all = self.group().pattern_users.keys();
         for text in
             Vec::from_iter(all.filter(|it| follows && (due.contains(it) || is_new(it))).cloned())
         {
-            soft.compared.note(&text, seen);
+            volatile.compared.note(&text, seen);
             let Some(Found { version, topics: Ok(topics) }) = self.inputs.topics.matching(&text)
             else {
                 continue;
@@ -197,26 +197,26 @@ impl<'a> PendingGroup<'a> {
             }
             change.into_iter().for_each(|change| self.put(change));
         }
-        soft.patterns = self.group().patterns();
+        volatile.patterns = self.group().patterns();
         follows && are_all
     }
 
     /// Begins a new epoch if `bump` is set or the topics have changed since the current epoch.
     /// Computes a new target if the current one is from an older epoch and has stood long enough.
-    pub(super) fn advance(&mut self, soft: &mut Volatile, bump: bool) {
+    pub(super) fn advance(&mut self, volatile: &mut Volatile, bump: bool) {
         let seen = (self.inputs.topics.changed(), self.inputs.topics.looks());
         let postponed = self.inputs.topics.postponed();
-        if bump || soft.topics_seen != Some(seen) && postponed != Postponed::Target {
-            let is_resolved = self.resolve_patterns(soft, seen);
+        if bump || volatile.topics_seen != Some(seen) && postponed != Postponed::Target {
+            let is_resolved = self.resolve_patterns(volatile, seen);
             let hash = self.group().hash_of_topics(self.inputs.topics);
             if bump || hash != self.group().topics_hash {
                 let value = GroupValue::next(self.group(), hash, self.inputs.at.wall);
                 self.put(Change::Group(Some(value)));
             }
-            soft.topics_seen = is_resolved.then_some(seen);
+            volatile.topics_seen = is_resolved.then_some(seen);
         }
         let is_old = self.group().epoch() > self.group().target_epoch();
-        let is_due = soft.may_assign(&self.inputs.times, self.inputs.at.now)
+        let is_due = volatile.may_assign(&self.inputs.times, self.inputs.at.now)
             && postponed != Postponed::Target;
         // The member that brings more than the log can hold must get the error, not the members
         // that send a heartbeat when the target is due.
@@ -234,11 +234,11 @@ impl<'a> PendingGroup<'a> {
         if !is_due {
             return;
         }
-        soft.assigned_at = Some(self.inputs.at.now);
+        volatile.assigned_at = Some(self.inputs.at.now);
         let epoch = self.group().epoch();
         if fits {
             target.into_iter().for_each(|change| self.put(change));
-        } else if !bump && soft.outgrown_in.replace(epoch) != Some(epoch) {
+        } else if !bump && volatile.outgrown_in.replace(epoch) != Some(epoch) {
             // Topics have grown. All members keep their current partitions.
             let group = self.name;
             tracing::error!(%group, epoch, "its target is larger than one batch of the log holds");
@@ -307,7 +307,7 @@ impl<'a> PendingGroup<'a> {
     /// `pattern` for which there is no room. The whole change must then be discarded.
     pub(super) fn check_size(
         &self,
-        soft: &mut Volatile,
+        volatile: &mut Volatile,
         pattern: Option<&str>,
     ) -> Result<(), Fault> {
         let most = self.inputs.config.records_bytes_max;
@@ -322,18 +322,18 @@ impl<'a> PendingGroup<'a> {
         };
         tracing::warn!(group = %self.name, %fault, "a member's request is refused");
         // The topics must be checked again, and members that were to be removed remain.
-        soft.look_again(self.before);
+        volatile.look_again(self.before);
         // Members that were to be added never come, and leave no deadline behind.
         for change in &self.changes {
             if let Change::Member(id, Some(_)) = change
                 && self.before.is_none_or(|group| group.member(id).is_none())
             {
-                soft.forget(id);
+                volatile.forget(id);
             }
         }
         let forgets = is_active(Mutant::RefusedPlaceForgotten);
         if let Some(group) = self.before.filter(|_| !forgets) {
-            soft.watch_again(group, &self.inputs.times, self.inputs.at.now);
+            volatile.watch_again(group, &self.inputs.times, self.inputs.at.now);
         }
         Err(fault)
     }
@@ -342,7 +342,7 @@ impl<'a> PendingGroup<'a> {
     /// `None` if it does not report them. Returns `None` if the member must start over.
     pub(super) fn reconcile(
         &mut self,
-        soft: &mut Volatile,
+        volatile: &mut Volatile,
         id: &Arc<str>,
         owned: Option<&Partitions>,
     ) -> Option<Arc<Current>> {
@@ -354,14 +354,14 @@ impl<'a> PendingGroup<'a> {
         if after != before || !group.currents.contains_key(id) {
             self.put(Change::Current(id.clone(), Some(after.clone())));
         }
-        soft.watch_revocation(id, &member, &after, self.inputs.at.now);
+        volatile.watch_revocation(id, &member, &after, self.inputs.at.now);
         Some(after)
     }
 
     /// After members have left, begins a new epoch, even if the group is empty. If the last member
     /// of the consumer protocol has left, converts the rest to a classic group instead.
-    pub(super) fn settle(mut self, soft: &mut Volatile, out: &mut Effects) {
-        if !self.downgrade(soft, out) {
+    pub(super) fn settle(mut self, volatile: &mut Volatile, out: &mut Effects) {
+        if !self.downgrade(volatile, out) {
             let hash = match self.inputs.topics.version() {
                 // No request has arrived in this leader epoch yet. The first one checks again.
                 UNKNOWN => self.group().topics_hash,
@@ -369,13 +369,13 @@ impl<'a> PendingGroup<'a> {
             };
             let value = GroupValue::next(self.group(), hash, self.inputs.at.wall);
             self.put(Change::Group(Some(value)));
-            soft.patterns = self.group().patterns();
+            volatile.patterns = self.group().patterns();
         }
         self.finish(out);
     }
 
     /// Converts to a classic group if only classic members are left. Returns whether it did.
-    pub(super) fn downgrade(&mut self, soft: &mut Volatile, out: &mut Effects) -> bool {
+    pub(super) fn downgrade(&mut self, volatile: &mut Volatile, out: &mut Effects) -> bool {
         let fits = |classic: &ClassicGroup| {
             let mut bytes: usize = classic.members.iter().map(ClassicConsumer::bytes).sum();
             self.group().tombstones().into_iter().all(|change| {
@@ -388,7 +388,7 @@ impl<'a> PendingGroup<'a> {
             for change in self.group().tombstones() {
                 self.put(change);
             }
-            *soft = Volatile::default();
+            *volatile = Volatile::default();
         }
         out.downgraded.is_some()
     }

@@ -19,7 +19,7 @@ const METADATA_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 /// consumer group must send its current epoch. An offset of a deleted topic counts as removed.
 pub(in crate::group) fn fetch(
     replicated: &Replicated,
-    soft: &Volatile,
+    volatile: &Volatile,
     request: FetchOffsets,
 ) -> Fetched {
     let group = request.group;
@@ -52,9 +52,9 @@ pub(in crate::group) fn fetch(
             FetchedOffset { partition, committed: None, fault }
         }
         _ => {
-            let deleted = soft.sweep.deleted(topic);
+            let deleted = volatile.sweep.deleted(topic);
             let counts =
-                |it: &&Committed| !is_gone(&soft.topics, deleted, it.topic_id, it.committed);
+                |it: &&Committed| !is_gone(&volatile.topics, deleted, it.topic_id, it.committed);
             told(partition, committed.filter(counts).filter(fits))
         }
     };

@@ -126,11 +126,11 @@ pub(super) fn is_gone(
 /// One step of a walk; begins one if none is under way.
 pub(in crate::group) fn step(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     records: &mut Vec<Record>,
 ) {
     let now = seen.at.now;
-    let sweep = &mut soft.sweep;
+    let sweep = &mut volatile.sweep;
     let mut walk = sweep.walk.take().unwrap_or_else(|| Walk {
         pending: (!sweep.gone.is_empty()).then(OffsetKey::default),
         from: Bound::Unbounded,
@@ -138,15 +138,15 @@ pub(in crate::group) fn step(
         gone: std::mem::take(&mut sweep.gone),
         expire: now >= sweep.expiry,
     });
-    if walk.go_on(seen, &soft.live, &soft.topics, records) {
+    if walk.go_on(seen, &volatile.live, &volatile.topics, records) {
         if walk.expire {
             sweep.expiry = now.after(seen.config.offsets_retention_check.max(STEP_PAUSE));
         }
         let next = if sweep.gone.is_empty() { sweep.expiry } else { now };
-        soft.timers.set(Alarm::Sweep, next);
+        volatile.timers.set(Alarm::Sweep, next);
     } else {
         sweep.walk = Some(walk);
-        soft.timers.set(Alarm::Sweep, now.after(STEP_PAUSE));
+        volatile.timers.set(Alarm::Sweep, now.after(STEP_PAUSE));
     }
 }
 

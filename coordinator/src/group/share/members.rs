@@ -1,6 +1,6 @@
 //! The members of a share group: heartbeats, sessions and assignments.
 //!
-//! Nothing is revoked: a member gets its part of the newest target with its next heartbeat. The target is soft
+//! Nothing is revoked: a member gets its part of the newest target with its next heartbeat. The target is volatile
 //! state. A new coordinator computes it again from the stored assignments, which the assignor keeps.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,13 +157,13 @@ fn admit<'a>(decision: &Decision<'a>, beat: &Heartbeat) -> Result<Option<&'a Mem
 
 pub(super) fn heartbeat(
     decision: &mut Decision<'_>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     beat: Heartbeat,
 ) -> Result<HeartbeatReply, Fault> {
     let known = admit(decision, &beat)?;
     let id: Arc<str> = beat.member.into();
     if beat.epoch == LEAVE_EPOCH {
-        remove(decision, soft, &id);
+        remove(decision, volatile, &id);
         let assignment = None;
         return Ok(HeartbeatReply { epoch: LEAVE_EPOCH, interval: Duration::ZERO, assignment });
     }
@@ -174,14 +174,14 @@ pub(super) fn heartbeat(
     member.topics = beat.topics.unwrap_or(member.topics);
 
     let is_changed = known.is_none_or(|known| known.topics != member.topics);
-    let epoch = retarget(decision, soft, (&id, &member), is_changed, &beat.times);
-    let (target, now) = (&soft.share_targets[&decision.name], decision.seen.at.now);
+    let epoch = retarget(decision, volatile, (&id, &member), is_changed, &beat.times);
+    let (target, now) = (&volatile.share_targets[&decision.name], decision.seen.at.now);
     member.assignment = target.assignments.get(&id).cloned().unwrap_or_default();
     let mut interval = beat.times.heartbeat_interval;
     if target.epoch != epoch {
         // The target is older than the subscriptions. The member returns when the next one may be computed.
         let is_wanted =
-            |topic| soft.topics.name(topic).is_some_and(|it| member.topics.contains(it));
+            |topic| volatile.topics.name(topic).is_some_and(|it| member.topics.contains(it));
         member.assignment.retain(|topic, _| is_wanted(*topic));
         let left = beat.times.assignment_interval.saturating_sub(now.since(target.computed_at));
         interval = interval.min(left.max(PENDING_INTERVAL_MIN));
@@ -190,7 +190,7 @@ pub(super) fn heartbeat(
         (member.previous_epoch, member.epoch) = (member.epoch, target.epoch);
     }
     for topic in member.assignment.keys() {
-        state::know_topic(decision, &soft.topics, *topic);
+        state::know_topic(decision, &volatile.topics, *topic);
     }
     let is_news = is_full_request
         || beat.epoch != member.epoch
@@ -202,10 +202,10 @@ pub(super) fn heartbeat(
     }
     let (alarm, session_end) =
         (|id| Alarm::ShareSession(decision.name.clone(), id), now.after(beat.times.session));
-    soft.timers.set(alarm(id), session_end);
-    if soft.untimed.remove(&decision.name) {
+    volatile.timers.set(alarm(id), session_end);
+    if volatile.untimed.remove(&decision.name) {
         for id in decision.group.iter().flat_map(|group| group.members.keys()) {
-            soft.timers.hasten(alarm(id.clone()), session_end);
+            volatile.timers.hasten(alarm(id.clone()), session_end);
         }
     }
     Ok(reply)
@@ -215,19 +215,19 @@ pub(super) fn heartbeat(
 /// Returns that epoch.
 fn retarget(
     decision: &mut Decision<'_>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     sender: (&Arc<str>, &Member),
     mut is_changed: bool,
     times: &Times,
 ) -> i32 {
-    let (group, view, now) = (decision.group, &soft.topics, decision.seen.at.now);
+    let (group, view, now) = (decision.group, &volatile.topics, decision.seen.at.now);
     let members = || {
         let mut all: Members<'_> = group.iter().flat_map(|group| &group.members).collect();
         all.insert(sender.0, sender.1);
         all
     };
     let mut epoch = group.map_or(0, |group| group.epoch);
-    if let Some(target) = soft.share_targets.get_mut(&decision.name)
+    if let Some(target) = volatile.share_targets.get_mut(&decision.name)
         && (target.epoch == epoch && target.topics_checked != view.changed())
     {
         is_changed |= target.topics != subscribed(&members(), view);
@@ -237,57 +237,57 @@ fn retarget(
         epoch += 1;
         decision.record(Change::Epoch(Some(epoch)));
     }
-    let target = soft.share_targets.get(&decision.name);
+    let target = volatile.share_targets.get(&decision.name);
     let is_due =
         |it: &Target| it.epoch != epoch && now.since(it.computed_at) >= times.assignment_interval;
     if target.is_none_or(is_due) {
         let target = Target::compute(target, &members(), view, epoch, now);
-        soft.share_targets.insert(decision.name.clone(), target);
+        volatile.share_targets.insert(decision.name.clone(), target);
     }
     epoch
 }
 
 /// Removes a member, if it is one. Its records return when its connections close or its locks expire.
-fn remove(decision: &mut Decision<'_>, soft: &mut Volatile, id: &Arc<str>) {
+fn remove(decision: &mut Decision<'_>, volatile: &mut Volatile, id: &Arc<str>) {
     let Some(group) = decision.group.filter(|group| group.members.contains_key(id)) else { return };
     decision.record(Change::Member(id.clone(), None));
     decision.record(Change::Epoch(Some(group.epoch + 1)));
-    soft.timers.unset(&Alarm::ShareSession(decision.name.clone(), id.clone()));
+    volatile.timers.unset(&Alarm::ShareSession(decision.name.clone(), id.clone()));
     if group.members.len() == 1 {
-        soft.share_targets.remove(&decision.name);
-        soft.untimed.remove(&decision.name);
+        volatile.share_targets.remove(&decision.name);
+        volatile.untimed.remove(&decision.name);
     }
 }
 
 /// A member's session has expired.
 pub(in crate::group) fn on_silence(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     (group, member): (&str, &Arc<str>),
     out: &mut Outcome<Groups>,
 ) {
     tracing::info!(group, %member, "a member of a share group has timed out");
-    remove(&mut Decision::new(seen, group, out), soft, member);
+    remove(&mut Decision::new(seen, group, out), volatile, member);
 }
 
 /// Starts the sessions of the members that a new coordinator finds. Their groups' own timeouts are not known yet,
 /// so each gets the longest, until a heartbeat of its group arrives.
-pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Volatile) {
+pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, volatile: &mut Volatile) {
     let until = seen.at.now.after(Duration::from_millis(seen.config.share.session_ms.max.into()));
     for (name, group) in &seen.replicated.shares {
         for id in group.members.keys() {
-            soft.timers.set(Alarm::ShareSession(name.clone(), id.clone()), until);
-            soft.untimed.insert(name.clone());
+            volatile.timers.set(Alarm::ShareSession(name.clone(), id.clone()), until);
+            volatile.untimed.insert(name.clone());
         }
     }
 }
 
-pub(super) fn describe(decision: &Decision<'_>, soft: &Volatile) -> Result<Described, Fault> {
+pub(super) fn describe(decision: &Decision<'_>, volatile: &Volatile) -> Result<Described, Fault> {
     let group @ ShareGroup { epoch, members, .. } = decision.existing()?;
     Ok(Described {
         state: group.state_name(),
         epoch: *epoch,
-        assignment_epoch: soft.share_targets.get(&decision.name).map_or(*epoch, |it| it.epoch),
+        assignment_epoch: volatile.share_targets.get(&decision.name).map_or(*epoch, |it| it.epoch),
         members: members.iter().map(|(id, member)| (id.to_string(), member.clone())).collect(),
     })
 }

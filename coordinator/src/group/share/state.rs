@@ -149,7 +149,7 @@ pub(super) fn offsets(group: Option<&ShareGroup>) -> Offsets {
 /// Sets the starts of partitions. Creates the group, so that it can be given its starts before its first member.
 pub(super) fn reset(
     decision: &mut Decision<'_>,
-    soft: &Volatile,
+    volatile: &Volatile,
     starts: Vec<(TopicPartition, Option<u64>)>,
 ) -> Result<(), Fault> {
     decision.check_name()?;
@@ -162,8 +162,8 @@ pub(super) fn reset(
         _ => {}
     }
     let topics: BTreeSet<_> = starts.iter().map(|(id, _)| id.topic).collect();
-    topics.into_iter().for_each(|topic| know_topic(decision, &soft.topics, topic));
-    for (id, start) in starts.into_iter().filter(|(id, _)| !soft.topics.lacks(id.topic)) {
+    topics.into_iter().for_each(|topic| know_topic(decision, &volatile.topics, topic));
+    for (id, start) in starts.into_iter().filter(|(id, _)| !volatile.topics.lacks(id.topic)) {
         let stored = decision.group.and_then(|group| group.partitions.get(&id));
         let state =
             PartitionState { snapshot: start.map(Snapshot::at), ..successor(decision, stored) };
@@ -206,27 +206,28 @@ pub(super) fn forget_topic(
 }
 
 /// Has the state of deleted topics removed soon.
-pub(in crate::group) fn sweep_soon(seen: Observed<'_, Groups>, soft: &mut Volatile) {
+pub(in crate::group) fn sweep_soon(seen: Observed<'_, Groups>, volatile: &mut Volatile) {
     if !seen.replicated.shares.is_empty() {
-        soft.timers.set(Alarm::ShareSweep, seen.at.now.after(STEP_PAUSE));
+        volatile.timers.set(Alarm::ShareSweep, seen.at.now.after(STEP_PAUSE));
     }
 }
 
 /// Removes the state of deleted topics, one batch at a time.
 pub(in crate::group) fn sweep(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     out: &mut Outcome<Groups>,
 ) {
     let mut room = seen.config.records_bytes_max;
     for (name, group) in &seen.replicated.shares {
         for (topic, state) in &group.topics {
             // A new coordinator's view may be older than the topic.
-            let is_deleted = soft.topics.version() >= state.known_at && soft.topics.lacks(*topic);
+            let is_deleted =
+                volatile.topics.version() >= state.known_at && volatile.topics.lacks(*topic);
             if is_deleted
                 && forget_topic(&mut Decision::new(seen, name, out), *topic, &mut room).is_err()
             {
-                return sweep_soon(seen, soft);
+                return sweep_soon(seen, volatile);
             }
         }
     }

@@ -76,7 +76,7 @@ impl StreamsGroup {
 
 pub(super) fn describe(
     replicated: &Replicated,
-    soft: &Volatile,
+    volatile: &Volatile,
     name: &str,
 ) -> Result<Described, Fault> {
     let is_other = replicated.groups.contains(name) || replicated.shares.contains_key(name);
@@ -85,7 +85,7 @@ pub(super) fn describe(
     } else {
         Fault::GroupIdNotFound
     })?;
-    let live = soft.streams.get(name);
+    let live = volatile.streams.get(name);
     let members = group.members.iter().filter_map(|(id, member)| {
         let (current, report) = (group.current.get(id)?, live.and_then(|it| it.reports.get(id)));
         let target = match live.and_then(|it| it.target.as_ref()) {
@@ -102,7 +102,7 @@ pub(super) fn describe(
             end_offsets: report.map(|it| it.end_offsets.clone()).unwrap_or_default(),
         })
     });
-    let mut plan = group.topology.plan(&soft.topics);
+    let mut plan = group.topology.plan(&volatile.topics);
     if let Some((Status::MissingInternalTopics, text)) = &mut plan.obstacle {
         text.extend(live.and_then(|it| it.creation_error.as_ref()).map(|why| format!("; {why}")));
     }

@@ -163,7 +163,7 @@ struct Decision<'a> {
 
 pub(super) fn decide(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     name: &str,
     beat: Heartbeat,
     out: &mut Outcome<Groups>,
@@ -173,7 +173,7 @@ pub(super) fn decide(
     let name: Arc<str> = found.map_or_else(|| name.into(), |it| it.0.clone());
     let mut records = match found {
         Some(_) => Vec::new(),
-        None => make_room(seen, soft, &name, beat.epoch)?,
+        None => make_room(seen, volatile, &name, beat.epoch)?,
     };
     let group = found.map_or(&new, |it| it.1);
     let stored_id = identify(group, &beat, seen.config.streams.members_max)?;
@@ -181,8 +181,8 @@ pub(super) fn decide(
     let id: Arc<str> = (*beat.member).into();
     let mut decision = Decision { seen, name, group, id, stored_id, records: &mut records };
     let reply = match beat.epoch {
-        LEAVE_EPOCH | AWAY_EPOCH => decision.leave(soft, &beat),
-        _ => decision.stay(soft, beat, &topology),
+        LEAVE_EPOCH | AWAY_EPOCH => decision.leave(volatile, &beat),
+        _ => decision.stay(volatile, beat, &topology),
     };
     out.records.append(&mut records);
     Ok(reply)
@@ -191,14 +191,14 @@ pub(super) fn decide(
 /// The records that end an empty group of another type. Its offsets stay.
 fn make_room(
     seen: Observed<'_, Groups>,
-    soft: &Volatile,
+    volatile: &Volatile,
     name: &Arc<str>,
     epoch: i32,
 ) -> Result<Vec<Record>, Fault> {
     let found = seen.replicated.groups.get(name);
     let is_used = match found {
         Some(Group::Consumer(group)) => group.members().len() > 0,
-        _ => soft.live.contains_key(name) || seen.replicated.shares.contains_key(name),
+        _ => volatile.live.contains_key(name) || seen.replicated.shares.contains_key(name),
     };
     // Members from before a downgrade time out first.
     if is_used || seen.replicated.streams.get(name).is_some_and(|it| !it.members.is_empty()) {
@@ -278,44 +278,46 @@ impl Decision<'_> {
         Alarm::StreamsMember(self.name.clone(), member.clone())
     }
 
-    fn leave(&mut self, soft: &mut Volatile, beat: &Heartbeat) -> HeartbeatReply {
+    fn leave(&mut self, volatile: &mut Volatile, beat: &Heartbeat) -> HeartbeatReply {
         if beat.shuts_down {
-            live_of(self.seen, soft, &self.name).shutdown_by.get_or_insert(self.id.clone());
+            live_of(self.seen, volatile, &self.name).shutdown_by.get_or_insert(self.id.clone());
         }
         if beat.epoch == LEAVE_EPOCH {
-            remove(soft, (&self.name, self.group), &self.id, self.records);
+            remove(volatile, (&self.name, self.group), &self.id, self.records);
         } else {
             let before = &self.group.current[&self.id];
             let (active, standby) = (before.active.clone(), before.standby.clone());
             let away = Current { epoch: AWAY_EPOCH, active, standby, ..Current::default() };
             self.record(Change::Current(self.id.clone(), Some(away)));
-            soft.timers.set(self.alarm(&self.id), self.seen.at.now.after(beat.settings.session));
+            volatile
+                .timers
+                .set(self.alarm(&self.id), self.seen.at.now.after(beat.settings.session));
         }
         HeartbeatReply { epoch: beat.epoch, ..HeartbeatReply::default() }
     }
 
     fn stay(
         &mut self,
-        soft: &mut Volatile,
+        volatile: &mut Volatile,
         beat: Heartbeat,
         topology: &Arc<Topology>,
     ) -> HeartbeatReply {
         let (group, now, settings) = (self.group, self.seen.at.now, beat.settings);
         let session_end = now.after(settings.session);
-        if soft.untimed.remove(&self.name) && !is_active(Mutant::LongestSessionKept) {
-            group.members.keys().for_each(|id| soft.timers.hasten(self.alarm(id), session_end));
+        if volatile.untimed.remove(&self.name) && !is_active(Mutant::LongestSessionKept) {
+            group.members.keys().for_each(|id| volatile.timers.hasten(self.alarm(id), session_end));
         }
         let known = self.stored_id.and_then(|id| group.members.get(id));
         let member = beat.member_after(known);
         let before = self.stored_id.map(|id| group.current[id].clone()).unwrap_or_default();
         let replaced = self.stored_id.filter(|id| **id != self.id);
         if let Some(old) = replaced {
-            soft.timers.unset(&self.alarm(old));
+            volatile.timers.unset(&self.alarm(old));
             self.record(Change::Current(old.clone(), None));
             self.record(Change::Member(old.clone(), None));
         }
-        live_of(self.seen, soft, &self.name);
-        let live = soft.streams.get_mut(&self.name).expect("it was just made");
+        live_of(self.seen, volatile, &self.name);
+        let live = volatile.streams.get_mut(&self.name).expect("it was just made");
         if group.members.is_empty() {
             live.delayed_until = now.after(settings.initial_delay);
         }
@@ -330,7 +332,7 @@ impl Decision<'_> {
             (live.plan, live.wanted, live.target) = (None, None, None);
             self.record(Change::Topology(Some(topology.clone())));
         }
-        let plan = live.plan_for(topology, &soft.topics);
+        let plan = live.plan_for(topology, &volatile.topics);
         let report = live.reports.entry(self.id.clone()).or_default();
         for (kept, brought) in
             [(&mut report.offsets, &beat.offsets), (&mut report.end_offsets, &beat.end_offsets)]
@@ -395,7 +397,7 @@ impl Decision<'_> {
             == (&before.revoking, &before.revoking_standby);
         let revoke_by = report.revoke_by.filter(|_| is_same).unwrap_or(now.after(timeout));
         report.revoke_by = current.is_revoking().then_some(revoke_by);
-        soft.timers.set(
+        volatile.timers.set(
             self.alarm(&self.id),
             report.revoke_by.map_or(session_end, |it| it.min(session_end)),
         );
@@ -570,16 +572,19 @@ impl Live {
 
 fn live_of<'s>(
     seen: Observed<'_, Groups>,
-    soft: &'s mut Volatile,
+    volatile: &'s mut Volatile,
     name: &Arc<str>,
 ) -> &'s mut Live {
     let endpoints_epoch = (seen.at.random[1] >> 34) as i32 + 1;
-    soft.streams.entry(name.clone()).or_insert_with(|| Live { endpoints_epoch, ..Live::default() })
+    volatile
+        .streams
+        .entry(name.clone())
+        .or_insert_with(|| Live { endpoints_epoch, ..Live::default() })
 }
 
 /// Removes a member. Its tasks are released at once.
 fn remove(
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     (name, group): (&Arc<str>, &StreamsGroup),
     id: &Arc<str>,
     records: &mut Vec<Record>,
@@ -591,11 +596,11 @@ fn remove(
         Change::Epochs(Some(epochs)),
     ];
     records.extend(changes.map(|change| record(name, change)));
-    soft.timers.unset(&Alarm::StreamsMember(name.clone(), id.clone()));
+    volatile.timers.unset(&Alarm::StreamsMember(name.clone(), id.clone()));
     if group.members.len() == 1 {
-        soft.streams.remove(name);
-        soft.untimed.remove(name);
-    } else if let Some(live) = soft.streams.get_mut(name) {
+        volatile.streams.remove(name);
+        volatile.untimed.remove(name);
+    } else if let Some(live) = volatile.streams.get_mut(name) {
         live.reports.remove(id);
         live.target.iter_mut().for_each(|target| _ = target.tasks.remove(id));
         live.on_endpoints_changed();
@@ -605,7 +610,7 @@ fn remove(
 /// A member has been silent for its session, or has not revoked its tasks in time.
 pub(in crate::group) fn on_timeout(
     seen: Observed<'_, Groups>,
-    soft: &mut Volatile,
+    volatile: &mut Volatile,
     (name, member): (&Arc<str>, &Arc<str>),
     out: &mut Outcome<Groups>,
 ) {
@@ -613,21 +618,21 @@ pub(in crate::group) fn on_timeout(
         seen.replicated.streams.get(name).filter(|it| it.members.contains_key(member))
     {
         tracing::info!(group = %name, %member, "a member of a streams group has timed out");
-        remove(soft, (name, group), member, &mut out.records);
+        remove(volatile, (name, group), member, &mut out.records);
     }
 }
 
 /// Starts the sessions of the members that a new coordinator finds. Their groups' own timeouts are not known yet,
 /// so each gets the longest, until a heartbeat of its group arrives.
-pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, soft: &mut Volatile) {
+pub(in crate::group) fn take_up(seen: Observed<'_, Groups>, volatile: &mut Volatile) {
     let config = &seen.config.streams;
     let until = seen.at.now.after(Duration::from_millis(config.session_ms.max.into()));
     for (name, group) in
         seen.replicated.streams.iter().filter(|_| !is_active(Mutant::SessionsNotTakenUp))
     {
         for id in group.members.keys() {
-            soft.timers.set(Alarm::StreamsMember(name.clone(), id.clone()), until);
-            soft.untimed.insert(name.clone());
+            volatile.timers.set(Alarm::StreamsMember(name.clone(), id.clone()), until);
+            volatile.untimed.insert(name.clone());
         }
     }
 }

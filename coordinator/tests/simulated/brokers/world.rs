@@ -74,7 +74,7 @@ struct Node {
 pub struct World {
     config: Config,
     replicated: Cluster,
-    soft: Volatile,
+    volatile: Volatile,
     pub log: Vec<Record>,
     now: Instant,
     /// When the controller that is active was first asked something.
@@ -116,7 +116,7 @@ impl World {
         let mut world = World {
             config: Config { leader_rebalance: rebalance, ..Config::default() },
             replicated: Cluster::default(),
-            soft: Volatile::default(),
+            volatile: Volatile::default(),
             log: Vec::new(),
             now: Instant::from_nanos(1),
             active_since: None,
@@ -206,7 +206,7 @@ impl World {
         let at = self.moment();
         let mut out = Outcome::<Controller>::default();
         let seen = Observed { replicated: &self.replicated, config: &self.config, at };
-        Controller::decide(seen, &mut self.soft, Token(0), request, &mut out);
+        Controller::decide(seen, &mut self.volatile, Token(0), request, &mut out);
         let reply = out.replies.pop().unwrap().1;
         if tracing() && !out.records.is_empty() {
             println!("{:?} {reply:?}", self.now);
@@ -221,7 +221,7 @@ impl World {
         let at = self.moment();
         let mut out = Outcome::<Controller>::default();
         let seen = Observed { replicated: &self.replicated, config: &self.config, at };
-        Controller::expire(seen, &mut self.soft, &mut out);
+        Controller::expire(seen, &mut self.volatile, &mut out);
         self.remember(out.records, None);
     }
 
@@ -286,7 +286,7 @@ impl World {
     fn pass(&mut self, millis: usize) {
         for _ in 0..millis.div_ceil(50) {
             self.now = self.now.after(Duration::from_millis(50));
-            while Controller::deadline(&self.soft).is_some_and(|due| due <= self.now) {
+            while Controller::deadline(&self.volatile).is_some_and(|due| due <= self.now) {
                 self.expire();
             }
         }
@@ -634,7 +634,7 @@ impl World {
             88 => self.nodes[at].stopping = true,
             89 => {
                 kit::note("controller failover".into());
-                (self.soft, self.active_since) = (Volatile::default(), None);
+                (self.volatile, self.active_since) = (Volatile::default(), None);
                 self.beat(at);
             }
             90..93 => self.operate(at, id),

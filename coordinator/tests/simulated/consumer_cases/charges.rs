@@ -164,9 +164,9 @@ fn run(seed: u64) -> Result<(), String> {
     for step in 0..walk.pick(&[4, 10, 30, if walk.is_lean { 6 } else { 120 }]) {
         let (before, mut charged) = (bytes(&walk.f), 0);
         if let Some(mut request) = walk.step() {
-            let Alone { replicated, soft, .. } = &walk.f.g;
+            let Alone { replicated, volatile, .. } = &walk.f.g;
             while walk.random.chance(1, 4) && Groups::postpone_growth(replicated, &mut request) {}
-            charged = Groups::growth(replicated, soft, &request);
+            charged = Groups::growth(replicated, volatile, &request);
             let is_join = matches!(request, Request::Join(_));
             let token = walk.f.g.ask(request);
             walk.joins.extend(is_join.then_some(token));
@@ -181,7 +181,7 @@ fn run(seed: u64) -> Result<(), String> {
         walk.f.g.pass_ms(70_000);
     }
     let counted = bytes(&walk.f);
-    match crate::heap::freed_by((walk.f.g.replicated, walk.f.g.soft)) {
+    match crate::heap::freed_by((walk.f.g.replicated, walk.f.g.volatile)) {
         real if real <= counted + MACHINE_BYTES => Ok(()),
         real => Err(format!("MemoryIsCounted: {real} bytes count for {counted}")),
     }

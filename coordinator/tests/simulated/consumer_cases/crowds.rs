@@ -20,7 +20,7 @@ const LONG: usize = 32_000;
 const FEW: usize = DEPARTURE_BYTES_MAX / (3 * LONG);
 
 pub fn bytes(fixture: &Fixture) -> usize {
-    Groups::sizes(&fixture.g.replicated, &fixture.g.soft, std::ops::Bound::Unbounded)
+    Groups::sizes(&fixture.g.replicated, &fixture.g.volatile, std::ops::Bound::Unbounded)
         .map(|(_, bytes)| bytes)
         .sum()
 }
@@ -219,7 +219,7 @@ fn each_protocol_of_a_member_is_charged() {
     let mut f = Fixture::new();
     let protocols = (0..100).map(|n| Protocol { name: n.to_string(), metadata: Vec::new() });
     let join = Join { protocols: protocols.collect(), takes_member_id: false, ..consumer() };
-    let charged = Groups::growth(&f.g.replicated, &f.g.soft, &Request::Join(join.clone()));
+    let charged = Groups::growth(&f.g.replicated, &f.g.volatile, &Request::Join(join.clone()));
     f.g.join(join);
     assert!(charged.min(bytes(&f)) > 100 * 200);
 }
@@ -266,7 +266,7 @@ fn a_string_that_a_heartbeat_omits_pays_for_no_other() {
     let topics = View::default();
     let request = ConsumerHeartbeat { group: "g".into(), beat: beat.clone(), topics };
     let request = Request::ConsumerHeartbeat(request.into());
-    let (before, charged) = (bytes(&f), Groups::growth(&f.g.replicated, &f.g.soft, &request));
+    let (before, charged) = (bytes(&f), Groups::growth(&f.g.replicated, &f.g.volatile, &request));
     f.beat(beat).unwrap();
     assert!((LONG..=charged).contains(&(bytes(&f) - before)));
 }
@@ -339,8 +339,11 @@ fn a_list_that_members_share_counts_for_each_and_is_described_only_so_often() {
         let beat = Beat { topics: topics.clone(), ..joining(&n.to_string()) };
         let request =
             ConsumerHeartbeat { group: "g".into(), beat: beat.clone(), topics: View::default() };
-        let charged =
-            Groups::growth(&f.g.replicated, &f.g.soft, &Request::ConsumerHeartbeat(request.into()));
+        let charged = Groups::growth(
+            &f.g.replicated,
+            &f.g.volatile,
+            &Request::ConsumerHeartbeat(request.into()),
+        );
         let before = bytes(&f);
         f.beat(beat).unwrap();
         assert!((LIST..=charged).contains(&(bytes(&f) - before)));
@@ -369,7 +372,8 @@ fn a_description_stops_at_its_limit() {
 fn a_long_group_name_counts_for_each_member_and_offset() {
     let (mut f, group) = (Fixture::new(), "g".repeat(LONG));
     let mut grows = |request: Request, least: usize| {
-        let (before, charged) = (bytes(&f), Groups::growth(&f.g.replicated, &f.g.soft, &request));
+        let (before, charged) =
+            (bytes(&f), Groups::growth(&f.g.replicated, &f.g.volatile, &request));
         f.g.ask(request);
         assert!(charged.min(bytes(&f) - before) >= least * (LONG - 255));
     };
@@ -426,10 +430,10 @@ fn a_heartbeat_pays_for_the_topics_that_its_expression_has_come_to_match() {
     let topics = f.topics.view();
     let request = ConsumerHeartbeat { group: "g".into(), beat: beat.clone(), topics };
     let request = Request::ConsumerHeartbeat(request.into());
-    let (before, charged) = (bytes(&f), Groups::growth(&f.g.replicated, &f.g.soft, &request));
+    let (before, charged) = (bytes(&f), Groups::growth(&f.g.replicated, &f.g.volatile, &request));
     f.beat(beat).unwrap();
     assert!((50_000..=charged).contains(&(bytes(&f) - before)), "{charged}");
-    assert_eq!(Groups::growth(&f.g.replicated, &f.g.soft, &request), 0, "it pays once");
+    assert_eq!(Groups::growth(&f.g.replicated, &f.g.volatile, &request), 0, "it pays once");
 }
 
 #[test]
@@ -460,7 +464,7 @@ fn a_member_that_is_refused_leaves_no_deadline() {
     f.g.config.consumer.records_bytes_max = 0;
     let refused = f.classic_join(Join { rebalance_ms: 1, ..fixed(named(0..4)) });
     assert!(refused.generation.is_err());
-    assert!(Groups::deadline(&f.g.soft) > Some(f.g.now.after(Duration::from_secs(1))));
+    assert!(Groups::deadline(&f.g.volatile) > Some(f.g.now.after(Duration::from_secs(1))));
 }
 
 #[test]
@@ -616,7 +620,8 @@ fn a_request_that_has_waited_pays_for_the_topics_that_came_meanwhile() {
         f.topics.set("late", 1_000);
         f.see();
         f.g.pass_ms(2_000);
-        let (before, charged) = (bytes(&f), Groups::growth(&f.g.replicated, &f.g.soft, &request));
+        let (before, charged) =
+            (bytes(&f), Groups::growth(&f.g.replicated, &f.g.volatile, &request));
         f.g.ask(request);
         assert!((50_000..=charged).contains(&(bytes(&f) - before)), "{charged}");
     }
@@ -711,7 +716,7 @@ fn matches_that_had_no_room_are_charged_when_they_get_some() {
         let request = Request::ConsumerHeartbeat(
             ConsumerHeartbeat { group: "g".into(), beat, topics }.into(),
         );
-        let allowed = bytes(&f) + Groups::growth(&f.g.replicated, &f.g.soft, &request);
+        let allowed = bytes(&f) + Groups::growth(&f.g.replicated, &f.g.volatile, &request);
         f.g.now(request);
         assert!(bytes(&f) <= allowed, "{} bytes for {allowed}", bytes(&f));
         assert_eq!(group(&f, "g").patterns().names, if topics_change { 200 } else { 0 });
@@ -753,7 +758,7 @@ fn a_conversion_is_charged_for_the_partitions_that_members_claim() {
     let asked =
         ConsumerHeartbeat { group: "g".into(), beat: joining("a"), topics: f.topics.view() };
     let charged =
-        Groups::growth(&f.g.replicated, &f.g.soft, &Request::ConsumerHeartbeat(asked.into()));
+        Groups::growth(&f.g.replicated, &f.g.volatile, &Request::ConsumerHeartbeat(asked.into()));
     let before = bytes(&f);
     f.beat(joining("a")).unwrap();
     assert!((2_000_000..=charged).contains(&(bytes(&f) - before)));
@@ -767,7 +772,7 @@ fn a_join_pays_nothing_for_matches_that_it_may_not_see() {
         let topics = topics.limited_to(Some(Arc::new(|_, name| name == "t")));
         f.topics.set("theirs", 10_000);
         let asked = ConsumerHeartbeat { group: "g".into(), beat: matching("a", "t.*"), topics };
-        Groups::growth(&f.g.replicated, &f.g.soft, &Request::ConsumerHeartbeat(asked.into()))
+        Groups::growth(&f.g.replicated, &f.g.volatile, &Request::ConsumerHeartbeat(asked.into()))
     });
     assert_eq!(charges[0], charges[1]);
 }

@@ -23,7 +23,7 @@ use crate::kit;
 pub struct Alone {
     pub config: Config,
     pub cluster: Cluster,
-    pub soft: Volatile,
+    pub volatile: Volatile,
     pub now: Instant,
     pub log: Vec<Vec<u8>>,
     pub random: Random,
@@ -37,7 +37,7 @@ impl Alone {
         Alone {
             config,
             cluster: Cluster::default(),
-            soft: Volatile::default(),
+            volatile: Volatile::default(),
             now: Instant::ZERO,
             log: Vec::new(),
             random: kit::random(seed),
@@ -94,7 +94,7 @@ impl Alone {
         let end = self.now.after(time);
         while self.now < end {
             self.now = self.now.after(Duration::from_millis(100));
-            while Controller::deadline(&self.soft).is_some_and(|due| due <= self.now) {
+            while Controller::deadline(&self.volatile).is_some_and(|due| due <= self.now) {
                 self.expire();
             }
             for id in alive {
@@ -110,7 +110,7 @@ impl Alone {
             at: moment(&self.random, self.now),
         };
         let mut out = Outcome::<Controller>::default();
-        Controller::expire(seen, &mut self.soft, &mut out);
+        Controller::expire(seen, &mut self.volatile, &mut out);
         assert!(out.replies.is_empty());
         self.remember(&out.records);
     }
@@ -121,9 +121,9 @@ impl Alone {
         let seen = Observed { replicated: &self.cluster, config: &self.config, at };
         match request {
             Some((from, request)) => {
-                Controller::decide(seen, &mut self.soft, from, request, &mut out)
+                Controller::decide(seen, &mut self.volatile, from, request, &mut out)
             }
-            None => Controller::expire(seen, &mut self.soft, &mut out),
+            None => Controller::expire(seen, &mut self.volatile, &mut out),
         }
         self.remember(&out.records);
         out
@@ -147,7 +147,7 @@ impl Alone {
         let mut out = Outcome::<Controller>::default();
         let at = moment(&self.random, self.now);
         let seen = Observed { replicated: &self.cluster, config: &self.config, at };
-        Controller::decide(seen, &mut self.soft, Token(9), request, &mut out);
+        Controller::decide(seen, &mut self.volatile, Token(9), request, &mut out);
         self.remember(&out.records);
         let mut replies = out.replies;
         while replies.is_empty() {

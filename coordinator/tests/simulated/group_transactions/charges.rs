@@ -9,11 +9,11 @@ use super::*;
 const MACHINE_BYTES: usize = 8_000;
 
 fn counted(g: &Alone) -> usize {
-    Groups::sizes(&g.replicated, &g.soft, Bound::Unbounded).map(|(_, bytes)| bytes).sum()
+    Groups::sizes(&g.replicated, &g.volatile, Bound::Unbounded).map(|(_, bytes)| bytes).sum()
 }
 
 fn memory_is_counted(g: Alone) -> Result<(), String> {
-    match (counted(&g), crate::heap::freed_by((g.replicated, g.soft))) {
+    match (counted(&g), crate::heap::freed_by((g.replicated, g.volatile))) {
         (counted, real) if real <= counted + MACHINE_BYTES => Ok(()),
         (counted, real) => Err(format!("MemoryIsCounted: {real} bytes count for {counted}")),
     }
@@ -46,8 +46,11 @@ fn run(seed: u64) -> Result<(), String> {
                 let (topics, transactional) =
                     ((0..width).map(topic).collect(), below(2) < transactional);
                 let asked = CommitOffsets { group, topics, transactional, ..commit_of("", -1, 0) };
-                charged =
-                    Groups::growth(&g.replicated, &g.soft, &Request::CommitOffsets(asked.clone()));
+                charged = Groups::growth(
+                    &g.replicated,
+                    &g.volatile,
+                    &Request::CommitOffsets(asked.clone()),
+                );
                 match transactional {
                     true => commit(&mut g, producer, asked).unwrap(),
                     false => assert_eq!(g.commit_with(asked), None),

@@ -19,7 +19,7 @@ fn an_abandoned_group_sets_no_timer_but_those_of_its_sessions() {
     g.leave(vec![Leaver { member: members[2].clone(), ..Default::default() }]);
     g.pass_ms(20_000);
     assert_eq!(g.state(), "PreparingRebalance");
-    let next = Groups::deadline(&g.soft).expect("the sessions end");
+    let next = Groups::deadline(&g.volatile).expect("the sessions end");
     assert!(next.since(g.now).as_secs() > 10, "{:?}", next.since(g.now));
 
     // Its rebalance timeout is the clients' default, and as long as a new member may wait.

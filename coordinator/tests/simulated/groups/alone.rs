@@ -17,7 +17,7 @@ pub type Entry = (Option<Vec<u8>>, Option<Vec<u8>>);
 pub struct Alone {
     pub config: GroupConfig,
     pub replicated: Replicated,
-    pub soft: Volatile,
+    pub volatile: Volatile,
     pub now: Instant,
     pub log: Vec<Entry>,
     pub replies: BTreeMap<Token, Reply>,
@@ -26,10 +26,10 @@ pub struct Alone {
 
 impl Alone {
     pub fn new(config: GroupConfig) -> Alone {
-        let (replicated, soft) = Default::default();
+        let (replicated, volatile) = Default::default();
         let (log, replies) = Default::default();
         let mut alone =
-            Alone { config, replicated, soft, now: Instant::ZERO, log, replies, next: 0 };
+            Alone { config, replicated, volatile, now: Instant::ZERO, log, replies, next: 0 };
         alone.act(Groups::begin);
         alone
     }
@@ -41,7 +41,7 @@ impl Alone {
         let mut out = Outcome::default();
         let at = self.at();
         let seen = Observed { replicated: &self.replicated, config: &self.config, at };
-        act(seen, &mut self.soft, &mut out);
+        act(seen, &mut self.volatile, &mut out);
         let first = self.log.len();
         for record in out.records {
             // Encode the record, as a reload would read it.
@@ -68,7 +68,7 @@ impl Alone {
     pub fn ask(&mut self, request: Request) -> Token {
         self.next += 1;
         let token = Token(self.next);
-        self.act(|seen, soft, out| Groups::decide(seen, soft, token, request, out));
+        self.act(|seen, volatile, out| Groups::decide(seen, volatile, token, request, out));
         token
     }
 
@@ -86,7 +86,7 @@ impl Alone {
     /// Lets time pass, alarm by alarm.
     pub fn pass(&mut self, time: Duration) {
         let end = self.now.after(time);
-        while let Some(due) = Groups::deadline(&self.soft).filter(|due| *due <= end) {
+        while let Some(due) = Groups::deadline(&self.volatile).filter(|due| *due <= end) {
             self.now = self.now.max(due);
             self.act(Groups::expire);
         }
@@ -99,7 +99,7 @@ impl Alone {
 
     /// Another machine takes over, with the log alone. Waiting members are not answered.
     pub fn fail_over(&mut self) {
-        (self.replicated, self.soft) = Default::default();
+        (self.replicated, self.volatile) = Default::default();
         for (at, (key, value)) in self.log.iter().enumerate() {
             let record = Stored::load(key.as_deref(), value.as_deref()).unwrap();
             Groups::apply(&mut self.replicated, Offset::new(at as u64), &record);

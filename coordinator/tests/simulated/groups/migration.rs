@@ -68,44 +68,45 @@ impl Fixture {
         let mut slot = None;
         records.iter().for_each(|record| ConsumerGroup::apply(&mut slot, &record.change));
         assert_eq!(slot.as_ref(), Some(&group), "the records make the group");
-        self.soft = Volatile::default();
-        self.soft.take_up(&group, &self.config.times.usual, self.now);
+        self.volatile = Volatile::default();
+        self.volatile.take_up(&group, &self.config.times.usual, self.now);
         self.group = Some(group);
         Ok(())
     }
 
     fn join(&mut self, join: Join) -> Result<Joined, Fault> {
-        let (mut out, mut soft) = (Effects::default(), std::mem::take(&mut self.soft));
+        let (mut out, mut volatile) = (Effects::default(), std::mem::take(&mut self.volatile));
         let group = self.group.take().expect("it is there");
         let answer =
-            classic::join(&"group".into(), &group, &mut soft, self.inputs(), join, &mut out);
-        (self.group, self.soft) = (Some(group), soft);
+            classic::join(&"group".into(), &group, &mut volatile, self.inputs(), join, &mut out);
+        (self.group, self.volatile) = (Some(group), volatile);
         self.keep(out);
         answer
     }
 
     fn sync(&mut self, present: &Present) -> Result<Named, Fault> {
-        let mut soft = std::mem::take(&mut self.soft);
+        let mut volatile = std::mem::take(&mut self.volatile);
         let group = self.group.take().expect("it is there");
-        let answer = classic::sync(&group, &mut soft, self.inputs(), present, None);
-        (self.group, self.soft) = (Some(group), soft);
+        let answer = classic::sync(&group, &mut volatile, self.inputs(), present, None);
+        (self.group, self.volatile) = (Some(group), volatile);
         answer.map(|bytes| embedded::read_assignment(&bytes).expect("ours"))
     }
 
     fn classic_beat(&mut self, present: &Present) -> Result<(), Fault> {
-        let mut soft = std::mem::take(&mut self.soft);
+        let mut volatile = std::mem::take(&mut self.volatile);
         let group = self.group.take().expect("it is there");
-        let answer = classic::heartbeat(&group, &mut soft, self.inputs(), present);
-        (self.group, self.soft) = (Some(group), soft);
+        let answer = classic::heartbeat(&group, &mut volatile, self.inputs(), present);
+        (self.group, self.volatile) = (Some(group), volatile);
         answer
     }
 
     fn leave(&mut self, leavers: &[(String, Option<String>)]) -> (Vec<Result<(), Fault>>, Effects) {
-        let (mut out, mut soft) = (Effects::default(), std::mem::take(&mut self.soft));
+        let (mut out, mut volatile) = (Effects::default(), std::mem::take(&mut self.volatile));
         let group = self.group.take().expect("it is there");
         let inputs = self.inputs();
-        let answer = classic::leave(&"group".into(), &group, &mut soft, inputs, leavers, &mut out);
-        (self.group, self.soft) = (Some(group), soft);
+        let answer =
+            classic::leave(&"group".into(), &group, &mut volatile, inputs, leavers, &mut out);
+        (self.group, self.volatile) = (Some(group), volatile);
         for record in &out.records {
             ConsumerGroup::apply(&mut self.group, &record.change);
         }
@@ -176,7 +177,7 @@ fn a_classic_group_goes_over_and_back_and_nobody_loses_what_it_keeps() {
     assert_eq!(answers, [Ok(()), Err(Fault::UnknownMemberId)]);
     let classic = out.downgraded.expect("only classic members are left");
     assert_eq!(out.records.last().map(|record| &record.change), Some(&Change::Group(None)));
-    assert_eq!((fixture.group.as_ref(), fixture.soft.deadline()), (None, None));
+    assert_eq!((fixture.group.as_ref(), fixture.volatile.deadline()), (None, None));
     assert_eq!((classic.generation, classic.leader.as_deref()), (8, Some("a")));
     assert_eq!(classic.protocol.as_deref(), Some("cooperative-sticky"));
     let has = |at: usize| embedded::read_assignment(&classic.members[at].assignment);
@@ -227,10 +228,10 @@ fn classic_members_join_a_consumer_group_by_the_old_rules() {
     assert_eq!(fixture.join(other), Err(Fault::InconsistentGroupProtocol), "nothing in common");
     let wrong = Some("range");
     let group = fixture.group.clone().expect("it is there");
-    let mut soft = std::mem::take(&mut fixture.soft);
-    let answer = classic::sync(&group, &mut soft, fixture.inputs(), &present(&id, 2), wrong);
+    let mut volatile = std::mem::take(&mut fixture.volatile);
+    let answer = classic::sync(&group, &mut volatile, fixture.inputs(), &present(&id, 2), wrong);
     assert_eq!(answer, Err(Fault::InconsistentGroupProtocol));
-    fixture.soft = soft;
+    fixture.volatile = volatile;
 
     // It never asks for its assignment: its own rebalance timeout ends it.
     fixture.wait(Duration::from_secs(5));

@@ -23,7 +23,7 @@ pub struct Fixture {
     pub patterns_max: Amount,
     pub config: ConsumerConfig,
     pub group: Option<ConsumerGroup>,
-    pub soft: Volatile,
+    pub volatile: Volatile,
     pub now: Instant,
     pub random: u64,
     pub last: Vec<Record>,
@@ -60,11 +60,11 @@ impl Fixture {
     }
 
     pub fn beat(&mut self, beat: Heartbeat) -> Result<HeartbeatReply, Fault> {
-        let (mut out, mut soft) = (Effects::default(), std::mem::take(&mut self.soft));
+        let (mut out, mut volatile) = (Effects::default(), std::mem::take(&mut self.volatile));
         let group = self.group.take();
         let name = "group".into();
-        let answer = heartbeat(&name, group.as_ref(), &mut soft, self.inputs(), beat, &mut out);
-        (self.group, self.soft) = (group, soft);
+        let answer = heartbeat(&name, group.as_ref(), &mut volatile, self.inputs(), beat, &mut out);
+        (self.group, self.volatile) = (group, volatile);
         self.keep(out);
         answer
     }
@@ -72,9 +72,9 @@ impl Fixture {
     pub fn wait(&mut self, time: Duration) {
         self.now = self.now.after(time);
         let Some(group) = self.group.take() else { return };
-        let (mut out, mut soft) = (Effects::default(), std::mem::take(&mut self.soft));
-        expiry::expire(&"group".into(), &group, &mut soft, self.inputs(), &mut out);
-        (self.group, self.soft) = (Some(group), soft);
+        let (mut out, mut volatile) = (Effects::default(), std::mem::take(&mut self.volatile));
+        expiry::expire(&"group".into(), &group, &mut volatile, self.inputs(), &mut out);
+        (self.group, self.volatile) = (Some(group), volatile);
         self.keep(out);
     }
 
@@ -218,7 +218,7 @@ fn silence_and_slowness_end_a_membership() {
     assert_eq!(c.assignment, Some(fixture.of("t", 0..4)));
     // The last one leaves: the group is there, and empty.
     fixture.beat(living("c", LEAVE_EPOCH)).expect("it leaves");
-    assert_eq!((fixture.group().state(), fixture.soft.deadline()), (State::Empty, None));
+    assert_eq!((fixture.group().state(), fixture.volatile.deadline()), (State::Empty, None));
     assert_eq!(fixture.beat(living("c", LEAVE_EPOCH)), Err(Fault::UnknownMemberId));
 }
 
@@ -229,10 +229,10 @@ fn a_machine_that_takes_over_gives_everybody_a_whole_time() {
     fixture.beat(joining("b")).expect("it joins");
     fixture.beat(living("a", 1)).expect("it lives");
     fixture.wait(Duration::from_secs(4));
-    fixture.soft = Volatile::default();
+    fixture.volatile = Volatile::default();
     let group = fixture.group.clone().expect("it is there");
-    fixture.soft.take_up(&group, &fixture.config.times.usual, fixture.now);
-    assert_eq!(fixture.soft.deadline(), Some(fixture.now.after(Duration::from_secs(5))));
+    fixture.volatile.take_up(&group, &fixture.config.times.usual, fixture.now);
+    assert_eq!(fixture.volatile.deadline(), Some(fixture.now.after(Duration::from_secs(5))));
     fixture.wait(Duration::from_secs(5));
     assert_eq!(fixture.group().members().map(|(id, _)| &**id).collect::<Vec<_>>(), ["b"]);
 }
@@ -305,7 +305,7 @@ fn requests_that_contradict_themselves_change_nothing() {
     let answer = fixture.beat(Heartbeat { pattern: Some("(".into()), ..join() });
     assert!(matches!(answer, Err(Fault::InvalidRegularExpression(_))), "{answer:?}");
     assert_eq!(fixture.group, None);
-    assert_eq!(fixture.soft.deadline(), None);
+    assert_eq!(fixture.volatile.deadline(), None);
 
     fixture.config.members_max = 1;
     let given = fixture.beat(Heartbeat { member: String::new(), ..join() }).expect("it joins");

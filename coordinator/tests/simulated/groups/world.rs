@@ -96,7 +96,7 @@ struct Node {
     /// The state of the log below `committed`.
     durable: Replicated,
     replicated: Replicated,
-    soft: Volatile,
+    volatile: Volatile,
     held: Vec<(usize, Token, Reply)>,
     asked: BTreeMap<Token, Option<Asked>>,
 }
@@ -259,7 +259,7 @@ impl World {
             }
             Event::Alarm { node } => {
                 let at = &self.nodes[node];
-                let due = Groups::deadline(&at.soft)
+                let due = Groups::deadline(&at.volatile)
                     .is_some_and(|due| due.nanos() <= self.now * 1_000_000);
                 if at.up && due {
                     self.act(node, Groups::expire);
@@ -298,7 +298,7 @@ impl World {
         self.serial += 1;
         let token = Token(self.serial);
         self.nodes[at].asked.insert(token, asked);
-        self.act(at, |seen, soft, out| Groups::decide(seen, soft, token, request, out));
+        self.act(at, |seen, volatile, out| Groups::decide(seen, volatile, token, request, out));
     }
 
     fn act(
@@ -312,7 +312,7 @@ impl World {
         let mut out = Outcome::default();
         act(
             Observed { replicated: &node.replicated, config: &self.config, at: moment },
-            &mut node.soft,
+            &mut node.volatile,
             &mut out,
         );
         let refused = matches!(out.replies[..], [(_, Reply::ConsumerHeartbeat(Err(_)))]);
@@ -333,7 +333,7 @@ impl World {
         }
         let end = node.log.len();
         node.held.extend(out.replies.into_iter().map(|(token, reply)| (end, token, reply)));
-        let deadline = Groups::deadline(&node.soft);
+        let deadline = Groups::deadline(&node.volatile);
         if !out.records.is_empty() {
             node.batches.push(end);
             let slow = self.faults && self.random.percent(10);
@@ -381,7 +381,7 @@ impl World {
 
     /// Another node takes over with some of the log: all that is committed, and perhaps more.
     fn take_over(&mut self, log: Vec<Entry>) {
-        let (replicated, soft) = Default::default();
+        let (replicated, volatile) = Default::default();
         let mut node = Node {
             up: true,
             ready_at: self.now + self.random.below(300),
@@ -390,7 +390,7 @@ impl World {
             batches: Vec::new(),
             durable: Replicated::default(),
             replicated,
-            soft,
+            volatile,
             held: Vec::new(),
             asked: BTreeMap::new(),
         };

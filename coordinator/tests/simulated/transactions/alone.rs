@@ -16,7 +16,7 @@ type Entry = (Option<Vec<u8>>, Option<Vec<u8>>);
 pub struct Alone {
     pub config: TransactionConfig,
     pub replicated: Replicated,
-    pub soft: Volatile,
+    pub volatile: Volatile,
     pub now: Instant,
     pub log: Vec<Entry>,
     /// Effects that were emitted and not taken yet.
@@ -35,7 +35,7 @@ impl Alone {
         let mut alone = Alone {
             config,
             replicated: Replicated::default(),
-            soft: Volatile::default(),
+            volatile: Volatile::default(),
             now: Instant::ZERO,
             log: Vec::new(),
             effects: Vec::new(),
@@ -56,7 +56,7 @@ impl Alone {
         let at = Moment { now: self.now, wall, ages_by: wall, random: [1, 2] };
         act(
             Observed { replicated: &self.replicated, config: &self.config, at },
-            &mut self.soft,
+            &mut self.volatile,
             &mut out,
         );
         for record in out.records {
@@ -74,13 +74,13 @@ impl Alone {
     pub fn ask(&mut self, request: Request) -> Reply {
         self.asked += 1;
         let token = Token(self.asked);
-        self.act(|seen, soft, out| Transactions::decide(seen, soft, token, request, out));
+        self.act(|seen, volatile, out| Transactions::decide(seen, volatile, token, request, out));
         self.replies.remove(&token).expect("answered at once")
     }
 
     pub fn pass_ms(&mut self, millis: u64) {
         let end = self.now.after(Duration::from_millis(millis));
-        while let Some(due) = Transactions::deadline(&self.soft).filter(|due| *due <= end) {
+        while let Some(due) = Transactions::deadline(&self.volatile).filter(|due| *due <= end) {
             self.now = self.now.max(due);
             self.act(Transactions::expire);
         }
@@ -89,7 +89,7 @@ impl Alone {
 
     /// Another machine takes over, with the log alone.
     pub fn fail_over(&mut self) {
-        (self.replicated, self.soft) = Default::default();
+        (self.replicated, self.volatile) = Default::default();
         for (at, (key, value)) in self.log.iter().enumerate() {
             let record = Stored::load(key.as_deref(), value.as_deref()).unwrap();
             Transactions::apply(&mut self.replicated, Offset::new(at as u64), &record);

@@ -31,7 +31,7 @@ pub struct Host<M: Machine> {
     pub log: Vec<Entry>,
     pub committed: usize,
     pub replicated: M::Replicated,
-    pub soft: M::Volatile,
+    pub volatile: M::Volatile,
     pub ledger: Ledger,
     held: Vec<(usize, Out<M>)>,
     /// A record that cannot be read again.
@@ -48,7 +48,7 @@ impl<M: Machine> Host<M> {
             committed: log.len(),
             log: Vec::new(),
             replicated: M::Replicated::default(),
-            soft: M::Volatile::default(),
+            volatile: M::Volatile::default(),
             ledger: Ledger::default(),
             held: Vec::new(),
             unreadable: None,
@@ -91,7 +91,7 @@ impl<M: Machine> Host<M> {
         act: impl FnOnce(Observed<'_, M>, &mut M::Volatile, &mut Outcome<M>),
     ) -> Vec<Out<M>> {
         let mut out = Outcome::default();
-        act(Observed { replicated: &self.replicated, config, at }, &mut self.soft, &mut out);
+        act(Observed { replicated: &self.replicated, config, at }, &mut self.volatile, &mut out);
         for record in out.records {
             let (key, value) = record.store();
             self.append(match producer {
@@ -135,6 +135,6 @@ impl<M: Machine> Host<M> {
 
     /// When the machine wants to act next, in milliseconds.
     pub fn deadline(&self) -> Option<u64> {
-        M::deadline(&self.soft).map(|due| due.nanos().div_ceil(1_000_000))
+        M::deadline(&self.volatile).map(|due| due.nanos().div_ceil(1_000_000))
     }
 }

@@ -477,7 +477,9 @@ impl World {
             return;
         }
         let token = self.wait(waits);
-        self.act(node, |seen, soft, out| Transactions::decide(seen, soft, token, request, out));
+        self.act(node, |seen, volatile, out| {
+            Transactions::decide(seen, volatile, token, request, out)
+        });
     }
 
     fn act(
@@ -617,8 +619,8 @@ impl World {
         let at = kit::moment(&self.random, self.now);
         let token = self.wait(Waits::Client { client, connection, request: None });
         let config = GroupConfig::default();
-        let early = self.groups[node].act(&config, at, producer, |seen, soft, out| {
-            Groups::decide(seen, soft, token, request, out);
+        let early = self.groups[node].act(&config, at, producer, |seen, volatile, out| {
+            Groups::decide(seen, volatile, token, request, out);
         });
         assert!(early.is_empty(), "nobody is a member");
         self.release_groups(node);

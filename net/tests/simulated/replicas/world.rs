@@ -50,7 +50,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The controller and its state.
 pub struct Decider {
     replicated: RefCell<Cluster>,
-    soft: RefCell<Volatile>,
+    volatile: RefCell<Volatile>,
     image: RefCell<Arc<Image>>,
     /// Raised to the offset of the newest image.
     offset: Watch,
@@ -66,7 +66,7 @@ impl Decider {
         let mut out = Outcome::default();
         let mut replicated = self.replicated.borrow_mut();
         let seen = Observed { replicated: &*replicated, config: &config, at };
-        Controller::decide(seen, &mut self.soft.borrow_mut(), Token(0), request, &mut out);
+        Controller::decide(seen, &mut self.volatile.borrow_mut(), Token(0), request, &mut out);
         let at = Offset::new(self.offset.value());
         out.records.iter().for_each(|record| replicated.apply(at, record));
         let image = Image::new(replicated.clone(), at.plus(1), None);
@@ -118,7 +118,7 @@ impl World {
             env: sim.node().env(),
             decider: Rc::new(Decider {
                 replicated: RefCell::default(),
-                soft: RefCell::default(),
+                volatile: RefCell::default(),
                 image: RefCell::new(Arc::new(Image::empty())),
                 offset: Watch::new(0),
                 runs: Cell::new(0),

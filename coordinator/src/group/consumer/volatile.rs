@@ -1,4 +1,4 @@
-//! A group's soft state: the last contact with each member, and the deadlines. A machine that takes
+//! A group's volatile state: the last contact with each member, and the deadlines. A machine that takes
 //! over rebuilds it ([`Volatile::take_up`]).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ pub(super) enum Alarm {
     Sync,
 }
 
-/// The soft state of one group.
+/// The volatile state of one group.
 #[derive(Clone, Default, Debug)]
 pub struct Volatile {
     by_time: BTreeSet<(Instant, Alarm, Arc<str>)>,
