@@ -7,6 +7,8 @@ import functools
 import struct
 import time
 
+import waiting
+
 TOPICS = ["my-here", "my-missing", "other-here", "other-missing"]
 GROUPS = [*TOPICS, "my-live"]
 MINE = ["my-here", "my-missing", "my-new", "my-doomed", "my-live"]
@@ -18,11 +20,7 @@ ANY_ACL = dict(ResourceTypeFilter=1, ResourceNameFilter=None, PatternTypeFilter=
 
 
 def until(attempt, is_done=bool, pause=0.02):
-    deadline = time.monotonic() + 60
-    while not is_done(result := attempt()):
-        assert time.monotonic() < deadline, f"gave up waiting: {result}"
-        time.sleep(pause)
-    return result
+    return waiting.until(attempt, is_done=is_done, pause=pause)
 
 
 def has_error(value):

@@ -15,8 +15,9 @@ import sys
 import tempfile
 import threading
 import time
-import urllib.error
 import urllib.request
+
+from waiting import until
 
 PATIENCE = 180  # seconds for one step, which may be the start of a JVM on a busy machine; only detects a hang
 BEGUN = time.monotonic()
@@ -33,18 +34,13 @@ def fail(text):
 
 
 def wait_for(what, condition):
-    deadline = time.monotonic() + PATIENCE
-    while True:
-        try:
-            found = condition()
-        except (OSError, urllib.error.HTTPError):
-            found = None  # not up yet, or in a rebalance
-        if found:
-            say(what)
-            return found
-        if time.monotonic() > deadline:
-            fail(f"not within {PATIENCE} s: {what}")
-        time.sleep(0.2)
+    try:
+        # Connect's requests fail while it is not up yet, or in a rebalance.
+        found = until(condition, what, PATIENCE, pause=0.2, ignored=(OSError,))
+    except AssertionError as error:
+        fail(str(error))
+    say(what)
+    return found
 
 
 def free_port():

@@ -23,6 +23,7 @@ import lz4.frame
 import wire
 import zstandard
 from kafka.record.util import calc_crc32c, encode_varint
+from waiting import until
 from wire import Reader, blob, text
 
 PRODUCE, FETCH, METADATA, FIND_COORDINATOR, JOIN_GROUP, SYNC_GROUP, INIT_PRODUCER_ID, ALTER_CONFIGS = 0, 1, 3, 10, 11, 14, 22, 44
@@ -44,13 +45,9 @@ def in_parallel[T, U](work: Callable[[T], U], items: Sequence[T]) -> list[U]:
 
 def when_ready[T](ask: Callable[[], tuple[int, T]]) -> T:
     """Retries as a client does, and fails on any other error."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while True:
-        error, result = ask()
-        if error not in NOT_READY or time.monotonic() > deadline:
-            assert error == 0, f"error {error}"
-            return result
-        time.sleep(0.1)
+    error, result = until(ask, "a broker that is ready", PATIENCE_SECONDS, is_done=lambda it: it[0] not in NOT_READY)
+    assert error == 0, f"error {error}"
+    return result
 
 
 def batch(value: bytes, producer_id: int = -1, codec: str = "none") -> bytes:

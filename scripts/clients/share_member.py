@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import confluent_kafka
+import waiting
 import messages
 import wire
 
@@ -49,11 +50,7 @@ def command(client: str) -> list[str]:
 
 
 def until[T](what: str, attempt: Callable[[], T], seconds: float = 60) -> T:
-    deadline = time.monotonic() + seconds
-    while not (result := attempt()):
-        assert time.monotonic() < deadline, f"gave up waiting until {what}"
-        time.sleep(0.05)
-    return result
+    return waiting.until(attempt, what, seconds)
 
 
 class Event(NamedTuple):

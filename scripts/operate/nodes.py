@@ -14,8 +14,11 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "clients"))
+
+import waiting
 
 BINARY = os.path.abspath(os.environ.get("RINGBOLT") or sys.exit("set RINGBOLT to the binary"))
 ENV = {name: value for name, value in os.environ.items() if not name.startswith("RINGBOLT_")}
@@ -40,16 +43,7 @@ def free_port():
 
 def until(condition, what="the condition", seconds=90):
     """Polls until the condition returns something true, and returns that. A failed assertion is false."""
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            if last := condition():
-                return last
-        except (AssertionError, OSError) as error:
-            last = error
-        if time.monotonic() > deadline:
-            raise AssertionError(f"waited {seconds} s for {what}; last: {last}")
-        time.sleep(0.1)
+    return waiting.until(condition, what, seconds, pause=0.1, ignored=(AssertionError, OSError))
 
 
 def kinds(cluster: "Cluster") -> set[str]:

@@ -13,7 +13,6 @@ import glob
 import itertools
 import json
 import subprocess
-import sys
 import tempfile
 import time
 from dataclasses import asdict, dataclass, field
@@ -25,12 +24,9 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Pro
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from nodes import Cluster, Node, until
+from wire import CODECS, Broker, blob, text
 
 HERE = Path(__file__).resolve().parent
-sys.path.append(str(HERE.parent / "clients"))
-
-from wire import CODECS, Broker, blob, text  # noqa: E402
-
 FIXTURES = HERE / "fixtures"
 # The nodes, the shards of each, and whether they are killed. $RINGBOLT has two shards.
 CASES = {"stopped": (1, 2, False), "killed": (1, 2, True), "killed-with-3-shards": (1, 3, True), "cluster": (3, 2, False)}

@@ -11,8 +11,9 @@ import ssl
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
+
+from waiting import until
 
 from .client import PASSWORDS, Client
 
@@ -46,11 +47,7 @@ def equal(got, wanted):
 
 
 def wait_for(what, condition, seconds=30):
-    deadline = time.monotonic() + seconds
-    while not (found := condition()):
-        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
-        time.sleep(0.1)
-    return found
+    return until(condition, what, seconds, pause=0.1)
 
 
 def listens(port):
