@@ -25,7 +25,7 @@ use super::peers::Welcome;
 use super::types::{
     Directory, Entry, FOUNDER, Membership, Payload, Vote, Voter, first_term, log_id, number_above,
 };
-use super::wire::{AskBodyV1, AskV1, Refusal, RefusalV1, ReplyBodyV1};
+use super::wire::{AskBodyV1, AskV1, Refusal, ReplyBodyV1};
 use super::{Mutant, OpenError, Quorum};
 
 /// How much longer the pause between greetings without an answer may get, in election timeouts.
