@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use coordinator::cluster::features::{FeatureRange, SILENT};
+use coordinator::cluster::features::{FeatureRange, feature_named};
 use coordinator::controller::{FeatureUpdate, Refusal, RefusalKind, Reply, Request};
 use coordinator::metadata::Metadata;
 use coordinator::runtime::{Answer, RequestError};
@@ -27,24 +27,21 @@ pub(crate) async fn decide<E: NetEnv>(
 ) -> Result<Answer<Reply>, RequestError> {
     if let Request::UpdateFeatures { updates, .. } = &request
         && metadata.status().leader == Some(metadata.status().me)
-        && let Some(update) = updates.iter().find(|update| !can(&silent(&update.name), update))
-        && let Err(message) = ask_all(env, connector, metadata, update).await
     {
-        let refusal = Refusal { why: RefusalKind::FeatureUpdateInvalid, message };
-        let reply = Reply::UpdatedFeatures(Err((update.name.clone(), refusal)));
-        return Ok(Answer { reply, at: metadata.image().offset() });
+        let image = metadata.image();
+        // Each controller has a finalized level already, and this one judges the names that it does not know.
+        let is_raised = |it: &&FeatureUpdate| {
+            feature_named(&it.name).is_some() && it.level > image.cluster().feature(&it.name)
+        };
+        for update in updates.iter().filter(is_raised) {
+            if let Err(message) = ask_all(env, connector, metadata, update).await {
+                let refusal = Refusal { why: RefusalKind::FeatureUpdateInvalid, message };
+                let reply = Reply::UpdatedFeatures(Err((update.name.clone(), refusal)));
+                return Ok(Answer { reply, at: metadata.image().offset() });
+            }
+        }
     }
     metadata.request(request).await
-}
-
-/// The range assumed for a controller that does not report the feature.
-fn silent(name: &str) -> FeatureRange {
-    let known = SILENT.iter().find(|(known, _)| *known == name);
-    known.map_or(FeatureRange::OFF, |(_, range)| *range)
-}
-
-fn can(range: &FeatureRange, update: &FeatureUpdate) -> bool {
-    range.contains(update.level)
 }
 
 /// The reason to refuse the update, if another controller does not support it or does not respond.
@@ -64,7 +61,7 @@ async fn ask_all<E: NetEnv>(
                  asked whether it supports it: {error}"
             )
         })?;
-        if !can(&range, update) {
+        if !range.contains(*level) {
             return Err(format!(
                 "Invalid update version {level} for feature {name}. Controller {id} only supports \
                  versions {range}"
@@ -88,11 +85,7 @@ async fn ask<E: NetEnv>(
     };
     let answer = link.call(&request, VERSION, ANSWER_MAX).await?;
     let response: ApiVersionsResponse<'_> = answer.decode(VERSION)?;
-    let mut told = response.supported_features.iter().peekable();
-    if told.peek().is_none() {
-        return Ok(silent(name));
-    }
-    let found = told.find(|feature| feature.name == name);
+    let found = response.supported_features.iter().find(|feature| feature.name == name);
     Ok(found.map_or(FeatureRange::OFF, |one| FeatureRange {
         min: one.min_version,
         max: one.max_version,
