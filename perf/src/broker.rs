@@ -1,16 +1,16 @@
 //! A broker to measure: one that runs already, or one of our own, started from the binary beside
 //! this one on a free port, with a data directory that goes away at the end.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
+use std::slice;
 use std::time::{Duration, Instant};
 
-use client::admin::{Admin, Target};
+use client::admin::{self, Admin};
 use client::{Client, ClientError};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use tempfile::TempDir;
 use wire::metadata::MetadataRequest;
 
@@ -18,10 +18,9 @@ use crate::access::{self, Access};
 use crate::error::{PerfError, system};
 use crate::machine;
 use crate::model_disk::{Model, ModelDisk};
+use crate::process::{Process, await_ready};
 use crate::topic::owned;
 
-/// How long a broker may take to accept connections, or to end.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two attempts to connect to a broker that starts.
 const RETRY: Duration = Duration::from_micros(500);
 /// How long a response may take before the run is given up.
@@ -174,10 +173,9 @@ pub struct Launcher {
 
 /// A broker that was started here; killed when dropped.
 pub struct Broker {
-    child: Child,
+    process: Process,
     address: String,
     started: Instant,
-    output: PathBuf,
 }
 
 impl Launcher {
@@ -216,9 +214,6 @@ impl Launcher {
     pub fn start(&self) -> Result<Broker, PerfError> {
         let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
         let address = free.map_err(system("finding a free port"))?.to_string();
-        let output = self.data.path().join("broker.log");
-        let log = File::create(&output).map_err(system("making a file"))?;
-        let both = log.try_clone().map_err(system("making a file"))?;
         let mut command = Command::new(&self.binary);
         let mut log_dirs = self.data().into_os_string();
         for dir in &self.more_log_dirs {
@@ -232,18 +227,16 @@ impl Launcher {
         if let Some(config) = &self.args.config {
             command.arg("--config").arg(config);
         }
-        command.stdin(Stdio::null()).stdout(log).stderr(both);
         let started = Instant::now();
-        let child = command.spawn();
-        let child = child.map_err(system(format!("starting {}", self.binary.display())))?;
-        Ok(Broker { child, address, started, output })
+        let process = Process::start("the broker", command, &self.data.path().join("broker.log"))?;
+        Ok(Broker { process, address, started })
     }
 }
 
 impl Broker {
     /// Its process.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.pid()
     }
 
     /// Where it listens.
@@ -258,55 +251,21 @@ impl Broker {
 
     /// Connects as soon as it accepts.
     pub fn connect(&mut self) -> Result<Client, PerfError> {
-        let begun = Instant::now();
-        loop {
-            let error = match connect(&self.address) {
-                Ok(client) => return Ok(client),
-                Err(error) => error,
-            };
-            if let Ok(Some(status)) = self.child.try_wait() {
-                let said = fs::read_to_string(&self.output).unwrap_or_default();
-                return Err(PerfError::Broker(format!("it ended ({status}):\n{}", said.trim())));
-            }
-            if begun.elapsed() > PATIENCE {
-                return Err(error);
-            }
-            std::thread::sleep(RETRY);
-        }
+        await_ready(slice::from_mut(&mut self.process), RETRY, |_| connect(&self.address))
     }
 
     /// SIGKILL: what it did not write is lost.
-    pub fn kill(mut self) -> Result<(), PerfError> {
-        self.child.kill().and_then(|()| self.child.wait()).map_err(system("killing the broker"))?;
-        Ok(())
+    pub fn kill(mut self) {
+        self.process.kill();
     }
 
     /// SIGTERM, and waits until it has ended in good order.
     pub fn stop(mut self) -> Result<(), PerfError> {
-        let pid = Pid::from_raw(self.child.id() as i32);
-        kill(pid, Signal::SIGTERM).map_err(|errno| system("stopping the broker")(errno.into()))?;
-        let begun = Instant::now();
-        loop {
-            let ended = self.child.try_wait().map_err(system("waiting for the broker"))?;
-            match ended {
-                Some(status) if status.success() => return Ok(()),
-                Some(status) => return Err(PerfError::Broker(format!("it ended with {status}"))),
-                None if begun.elapsed() > PATIENCE => {
-                    return Err(PerfError::Broker(format!(
-                        "SIGTERM did not end it in {PATIENCE:?}"
-                    )));
-                }
-                None => std::thread::sleep(Duration::from_millis(5)),
-            }
+        self.process.signal(Signal::SIGTERM)?;
+        match self.process.await_exit()? {
+            status if status.success() => Ok(()),
+            status => Err(PerfError::Broker(format!("it ended with {status}"))),
         }
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -321,7 +280,7 @@ pub fn connect(address: &str) -> Result<Client, PerfError> {
 
 /// An admin client that asks the broker at this address first.
 pub fn admin(address: &str) -> Admin {
-    Admin::new(Target {
+    Admin::new(admin::Target {
         client_id: CLIENT_ID.into(),
         timeout: ADMIN_TIMEOUT,
         ..access::target(address)

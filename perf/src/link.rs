@@ -3,9 +3,9 @@
 //! The clock starts with the first copied record, so neither pays for its start. CPU time is that of all processes on the
 //! target's side: the broker, and MirrorMaker's JVM.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,7 @@ use crate::acks::kafka;
 use crate::acks::system::{System, Wanted, Ways};
 use crate::broker::{self, connect};
 use crate::error::{PerfError, system};
+use crate::process::Process;
 use crate::produce::{Acks, first_error, produce_request};
 use crate::report::{Report, verdict};
 use crate::template::marked_batch;
@@ -70,16 +71,6 @@ impl CatchUp {
     }
 }
 
-/// Killed when dropped.
-struct MirrorMaker(Child);
-
-impl Drop for MirrorMaker {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 pub fn run(args: &Args) -> Result<(), PerfError> {
     let source = System::start(&Wanted::Kafka, &args.ways, 1)?;
     let report = Report::begin(&source.directory(), source.pids());
@@ -89,7 +80,7 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
 
     let target = System::start(&Wanted::Ringbolt, &args.ways, 1)?;
     let mirror_maker = start_mirror_maker(&args.ways, &source, &target)?;
-    let theirs = watch(&target, &[target.pids(), &[mirror_maker.0.id()]].concat(), TOPIC, records)?;
+    let theirs = watch(&target, &[target.pids(), &[mirror_maker.pid()]].concat(), TOPIC, records)?;
     drop((mirror_maker, target));
 
     let target = System::start(&Wanted::Ringbolt, &args.ways, 1)?;
@@ -218,11 +209,7 @@ fn create_link(
 }
 
 /// MirrorMaker gets a task for each core, and batches of 512 KiB in place of its default of 16.
-fn start_mirror_maker(
-    ways: &Ways,
-    source: &System,
-    target: &System,
-) -> Result<MirrorMaker, PerfError> {
+fn start_mirror_maker(ways: &Ways, source: &System, target: &System) -> Result<Process, PerfError> {
     let mut text = format!(
         "clusters=old,new\nold.bootstrap.servers={}\nnew.bootstrap.servers={}\nold->new.enabled=true\n\
          topics={TOPIC}\ntasks.max={}\nemit.heartbeats.enabled=false\nemit.checkpoints.enabled=false\n\
@@ -240,10 +227,7 @@ fn start_mirror_maker(
     }
     let jars = ways.kafka.clone().map_or_else(|| kafka::install("mirror"), Ok)?;
     let line = kafka::java(&jars, "org.apache.kafka.connect.mirror.MirrorMaker");
-    let log = File::create(target.directory().join("mirror-maker.log"))
-        .map_err(system("making a file"))?;
     let mut command = Command::new(&line[0]);
     command.args(&line[1..]).arg(write(target, "mirror-maker.properties", &text)?);
-    let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn();
-    child.map(MirrorMaker).map_err(system("starting MirrorMaker"))
+    Process::start("MirrorMaker", command, &target.directory().join("mirror-maker.log"))
 }

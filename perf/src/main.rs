@@ -46,6 +46,7 @@ mod manual;
 mod matrix;
 mod model_disk;
 mod page;
+mod process;
 mod produce;
 mod raw;
 mod recording;

@@ -122,7 +122,7 @@ fn start_empty(launcher: &Launcher) -> Result<Start, PerfError> {
     let topic = topic::create(&mut client, "start", 1, &[])?;
     write_until_acked(&mut client, &topic, 0)?;
     let acked = broker.started().elapsed();
-    broker.kill()?;
+    broker.kill();
     Ok(Start { accepted, acked, all: None })
 }
 
@@ -169,7 +169,7 @@ fn kill_at_work(broker: Broker, topic: &Topic) -> Result<(), PerfError> {
     let topic = topic.clone();
     let load = thread::spawn(move || put_load(&load_args(), &topic));
     thread::sleep(BEFORE_KILL);
-    broker.kill()?;
+    broker.kill();
     match load.join().expect("no load panics") {
         Ok(()) => Err(PerfError::Wrong("the load was over before the broker was killed".into())),
         Err(_) => Ok(()),

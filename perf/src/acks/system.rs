@@ -1,17 +1,15 @@
 //! Systems under test: how each is started, found again and ended.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
 
 use client::Client;
 use client::admin::Admin;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use wire::metadata::MetadataRequest;
 
 use super::key_store::KeyStore;
@@ -22,13 +20,12 @@ use crate::device::Device;
 use crate::error::{PerfError, system};
 use crate::machine;
 use crate::model_disk::Model;
+use crate::process::{Process, await_ready};
 use crate::summary::Spread;
 use crate::topic::{self, Topic};
 
 /// `log.retention.check.interval.ms`. In the default five minutes a bulk load fills a disk.
 pub const RETENTION_CHECK_MS: u32 = 1_000;
-/// How long a system may take until it accepts connections.
-const PATIENCE: Duration = Duration::from_secs(120);
 /// Poll interval while a system starts.
 const LOOK: Duration = Duration::from_millis(10);
 /// A system is warm when this many seconds in a row were equally fast …
@@ -132,51 +129,6 @@ pub struct System {
     data: Option<DataDir>,
 }
 
-/// A process that can be started again.
-struct Process {
-    line: Vec<OsString>,
-    environment: Vec<(String, String)>,
-    output: PathBuf,
-    child: Child,
-}
-
-impl Process {
-    fn start(
-        line: Vec<OsString>,
-        environment: Vec<(String, String)>,
-        output: PathBuf,
-    ) -> Result<Process, PerfError> {
-        let child = spawn(&line, &environment, &output)?;
-        Ok(Process { line, environment, output, child })
-    }
-
-    fn end(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.end();
-    }
-}
-
-fn spawn(
-    line: &[OsString],
-    environment: &[(String, String)],
-    output: &Path,
-) -> Result<Child, PerfError> {
-    let log = File::options().create(true).append(true).open(output);
-    let log = log.map_err(system("making a file"))?;
-    let both = log.try_clone().map_err(system("making a file"))?;
-    let mut command = Command::new(&line[0]);
-    command.envs(environment.iter().map(|(name, value)| (name, value)));
-    command.args(&line[1..]).stdin(Stdio::null()).stdout(log).stderr(both);
-    command.spawn().map_err(system(format!("starting {}", line[0].display())))
-}
-
 impl System {
     /// Starts it with so many `nodes`, and waits until they serve.
     pub fn start(wanted: &Wanted, ways: &Ways, nodes: usize) -> Result<System, PerfError> {
@@ -242,7 +194,7 @@ impl System {
         let addresses = ports.iter().map(|ports| address(&ports[0])).collect();
         let (mut processes, mut admins) = (Vec::new(), Vec::new());
         for (number, (line, ports)) in prepared.lines.into_iter().zip(&ports).enumerate() {
-            let mut environment = Vec::new();
+            let mut environment: Vec<(String, String)> = Vec::new();
             if matches!(wanted, Wanted::Ringbolt | Wanted::Variant(_)) {
                 admins.push(address(&ports[3]));
                 environment.push(("RINGBOLT_ADMIN_LISTENER".into(), address(&ports[3])));
@@ -253,14 +205,16 @@ impl System {
                 environment.extend_from_slice(&variant.environment);
             }
             let output = dir.join(format!("output-{}.log", number + 1));
-            processes.push(Process::start(line, environment, output)?);
+            let mut command = Command::new(&line[0]);
+            command.args(&line[1..]).envs(environment);
+            processes.push(Process::start(&name, command, &output)?);
         }
         let about = match nodes {
             1 => prepared.about,
             nodes => format!("{nodes} nodes of {}", prepared.about),
         };
         let about = ways.model_disk.map_or(about.clone(), |model| format!("{about}, on {model}"));
-        let pids = processes.iter().map(|node| node.child.id()).collect();
+        let pids = processes.iter().map(Process::pid).collect();
         let (nodes, data) = (processes, Some(data));
         let deletes_promptly = !matches!(wanted, Wanted::Line { .. });
         let secure_address = ways.key_store.as_ref().map(|_| address(&ports[0][4]));
@@ -353,7 +307,7 @@ impl System {
         if self.nodes.is_empty() {
             return Err(PerfError::Usage(format!("{} was not started here: no --kill", self.name)));
         }
-        self.nodes.iter_mut().for_each(Process::end);
+        self.nodes.iter_mut().for_each(Process::kill);
         Ok(())
     }
 
@@ -364,15 +318,13 @@ impl System {
 
     /// The same for some of its nodes, which can be started again.
     pub fn stop_nodes(&mut self, which: Range<usize>) {
-        let (nodes, begun) = (&mut self.nodes[which], Instant::now());
-        for node in &*nodes {
-            let _ = kill(Pid::from_raw(node.child.id() as i32), Signal::SIGTERM);
+        let nodes = &mut self.nodes[which];
+        // A node may have ended already, and one that does not end is killed.
+        nodes.iter().for_each(|node| _ = node.signal(Signal::SIGTERM));
+        for node in nodes {
+            _ = node.await_exit();
+            node.kill();
         }
-        let runs = |node: &mut Process| matches!(node.child.try_wait(), Ok(None));
-        while nodes.iter_mut().any(runs) && begun.elapsed() < PATIENCE {
-            thread::sleep(LOOK);
-        }
-        nodes.iter_mut().for_each(Process::end);
     }
 
     /// Starts it again after [`System::kill`], and waits until it serves.
@@ -383,34 +335,16 @@ impl System {
     /// The same for some of its nodes.
     pub fn start_nodes(&mut self, which: Range<usize>) -> Result<(), PerfError> {
         for at in which {
-            let node = &mut self.nodes[at];
-            node.child = spawn(&node.line, &node.environment, &node.output)?;
-            self.pids[at] = node.child.id();
+            self.nodes[at].restart()?;
+            self.pids[at] = self.nodes[at].pid();
         }
         self.wait()
     }
 
     /// Waits until each node accepts connections and knows all others.
     fn wait(&mut self) -> Result<(), PerfError> {
-        let begun = Instant::now();
-        loop {
-            let Err(error) =
-                self.addresses.iter().try_for_each(|one| knows(one, self.addresses.len()))
-            else {
-                return Ok(());
-            };
-            for node in &mut self.nodes {
-                if let Ok(Some(status)) = node.child.try_wait() {
-                    let said = fs::read_to_string(&node.output).unwrap_or_default();
-                    let why = format!("{} ended ({status}):\n{}", self.name, said.trim());
-                    return Err(PerfError::Broker(why));
-                }
-            }
-            if begun.elapsed() > PATIENCE {
-                return Err(error);
-            }
-            thread::sleep(LOOK);
-        }
+        let all = &self.addresses;
+        await_ready(&mut self.nodes, LOOK, |_| all.iter().try_for_each(|one| knows(one, all.len())))
     }
 }
 

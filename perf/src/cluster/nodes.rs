@@ -2,19 +2,18 @@
 //! temporary data directory. This is the same cluster as `scripts/cluster` starts.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use client::Client;
 use client::admin::Admin;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
 use crate::broker::{self, DataDir, binary, free_ports};
 use crate::error::{PerfError, system};
+use crate::process::{Process, await_ready};
 
 /// Ids of the brokers.
 pub const BROKERS: [i32; 3] = [1, 2, 3];
@@ -22,9 +21,7 @@ pub const BROKERS: [i32; 3] = [1, 2, 3];
 pub const COORDINATORS: [i32; 3] = [101, 102, 103];
 /// The text that a broker logs when it is ready.
 const READY: &str = " is ready on ";
-/// How long a node may take to begin, or to end.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// Poll interval while a node starts or stops.
+/// Poll interval while a node starts.
 const LOOK: Duration = Duration::from_millis(2);
 
 /// Options for starting the nodes.
@@ -46,7 +43,7 @@ pub struct NodeArgs {
 
 /// The nodes. Killed when dropped.
 pub struct Nodes {
-    /// In the order of their ids.
+    /// In the order of their ids. They end before their data goes.
     nodes: Vec<Node>,
     binary: PathBuf,
     data: DataDir,
@@ -57,7 +54,7 @@ struct Node {
     /// Ports of the client, replica and controller listeners.
     ports: [u16; 3],
     data: PathBuf,
-    child: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Nodes {
@@ -82,7 +79,7 @@ impl Nodes {
             id,
             ports: [ports[0], ports[1], ports[2]],
             data: dirs.next().unwrap_or_else(|| data.path().join(id.to_string())),
-            child: None,
+            process: None,
         };
         let nodes = ids.iter().zip(ports.chunks(3)).map(node).collect();
         let mut nodes = Nodes { nodes, binary: binary(args.broker.as_deref())?, data };
@@ -121,7 +118,7 @@ impl Nodes {
 
     /// Its process; `None` if it was stopped.
     pub fn pid(&self, id: i32) -> Option<u32> {
-        self.node(id).child.as_ref().map(Child::id)
+        self.node(id).process.as_ref().map(Process::pid)
     }
 
     /// SIGKILL, and waits until the process is gone.
@@ -132,60 +129,35 @@ impl Nodes {
 
     /// Sends a signal and does not wait.
     pub fn signal(&self, id: i32, signal: Signal) -> Result<(), PerfError> {
-        let Some(pid) = self.pid(id) else {
-            return Err(PerfError::Broker(format!("node {id} does not run")));
-        };
-        let sent = kill(Pid::from_raw(pid as i32), signal);
-        sent.map_err(|errno| system(format!("sending {signal} to node {id}"))(errno.into()))
+        let process = self.node(id).process.as_ref();
+        process.ok_or_else(|| PerfError::Broker(format!("node {id} does not run")))?.signal(signal)
     }
 
     /// Waits until a node that was told to end has ended.
     pub fn wait_gone(&mut self, id: i32) -> Result<(), PerfError> {
-        let begun = Instant::now();
-        let Some(mut child) = self.node_mut(id).child.take() else { return Ok(()) };
-        while child.try_wait().map_err(system("waiting for a node"))?.is_none() {
-            if begun.elapsed() > PATIENCE {
-                self.node_mut(id).child = Some(child);
-                return Err(PerfError::Broker(format!("node {id} did not end in {PATIENCE:?}")));
-            }
-            thread::sleep(LOOK);
-        }
-        Ok(())
+        self.node_mut(id).process.take().map_or(Ok(()), |mut it| it.await_exit().map(drop))
     }
 
     /// Starts a stopped node.
     pub fn launch(&mut self, id: i32) -> Result<(), PerfError> {
-        let log = File::create(self.file(id, "log")).map_err(system("making a file"))?;
-        let both = log.try_clone().map_err(system("making a file"))?;
         let role = if BROKERS.contains(&id) { "broker" } else { "coordinator" };
         let mut command = Command::new(&self.binary);
         command.arg(role).arg("--config").arg(self.file(id, "properties"));
-        command.stdin(Stdio::null()).stdout(log).stderr(both);
-        let child = command.spawn();
-        let child = child.map_err(system(format!("starting {}", self.binary.display())))?;
-        self.node_mut(id).child = Some(child);
+        let process = Process::start(&format!("node {id}"), command, &self.file(id, "log"))?;
+        self.node_mut(id).process = Some(process);
         Ok(())
     }
 
     /// Waits until a broker that was started serves.
     pub fn wait_ready(&mut self, id: i32) -> Result<(), PerfError> {
-        let begun = Instant::now();
-        loop {
-            let said = fs::read_to_string(self.file(id, "log")).unwrap_or_default();
-            if said.contains(READY) {
-                return Ok(());
+        await_ready(self.node_mut(id).process.as_mut_slice(), LOOK, |process| {
+            match process.first().map(Process::output).unwrap_or_default() {
+                output if output.contains(READY) => Ok(()),
+                output => {
+                    Err(PerfError::Broker(format!("node {id} is not ready:\n{}", output.trim())))
+                }
             }
-            let child = self.node_mut(id).child.as_mut();
-            if let Some(Ok(Some(status))) = child.map(Child::try_wait) {
-                let why = format!("node {id} ended ({status}):\n{}", said.trim());
-                return Err(PerfError::Broker(why));
-            }
-            if begun.elapsed() > PATIENCE {
-                let why = format!("node {id} was not ready in {PATIENCE:?}:\n{}", said.trim());
-                return Err(PerfError::Broker(why));
-            }
-            thread::sleep(LOOK);
-        }
+        })
     }
 
     fn node(&self, id: i32) -> &Node {
@@ -229,15 +201,5 @@ impl Nodes {
         lines.extend_from_slice(more);
         let written = fs::write(self.file(id, "properties"), lines.join("\n"));
         written.map_err(system("writing a node's settings"))
-    }
-}
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        for child in self.nodes.iter_mut().filter_map(|node| node.child.as_mut()) {
-            // The process may have exited already.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 }

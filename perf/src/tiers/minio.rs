@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
@@ -12,13 +12,14 @@ use security::ureq::{self, Agent};
 use crate::broker::{DataDir, free_ports};
 use crate::cluster::view;
 use crate::error::{PerfError, named, system};
+use crate::process::Process;
 
 const KEYS: (&str, &str) = ("perf", "perf-secret");
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The server. It is killed when this is dropped.
 pub struct Minio {
-    child: Child,
+    _process: Process,
     endpoint: String,
     bucket: Bucket,
     credentials: Credentials,
@@ -44,15 +45,13 @@ impl Minio {
         command.envs(
             ["MINIO_UPDATE", "MINIO_CALLHOME_ENABLE", "MINIO_BROWSER"].map(|name| (name, "off")),
         );
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let child = command
-            .spawn()
-            .map_err(system(format!("starting {} (see --minio)", binary.display())))?;
+        let process =
+            Process::start("MinIO (see --minio)", command, &data.path().join("minio.log"))?;
         let endpoint = format!("http://{address}");
         let url = endpoint.parse().expect("it is a URL");
         let bucket = Bucket::new(url, UrlStyle::Path, "perf", "us-east-1").expect("it has a host");
         let minio = Minio {
-            child,
+            _process: process,
             endpoint,
             bucket,
             credentials: Credentials::new(KEYS.0, KEYS.1),
@@ -118,12 +117,4 @@ fn succeeded(
         Err(error) => error.to_string(),
     };
     Err(system("asking MinIO")(io::Error::other(why)))
-}
-
-impl Drop for Minio {
-    fn drop(&mut self) {
-        // It may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
