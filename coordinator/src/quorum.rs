@@ -32,9 +32,10 @@ use engine::env::{Env, Queue};
 use engine::ids::{BrokerId, Offset};
 use engine::mutants::is_active;
 use engine::wait::Watch;
-use openraft::async_runtime::{Mutex, WatchReceiver};
+use openraft::async_runtime::WatchReceiver;
 use openraft::impls::ProgressResponder;
 use openraft::{ServerState, SnapshotPolicy, StepDownPolicy};
+use tokio::sync::{Mutex, MutexGuard};
 
 use facts::{FactsError, HardState, Owner};
 use log::{Entries, LogError};
@@ -43,7 +44,7 @@ use network::Lines;
 use outbox::Outbox;
 use peers::Peers;
 use receive::Receiving;
-use runtime::{Lock, World};
+use runtime::World;
 use snapshots::{Snapshots, end_of};
 use storage::Storage;
 use types::{CommittedLeader, Decided, FOUNDER, Membership, Types, Voter, term_of};
@@ -224,9 +225,9 @@ struct Inner<E: Env, S: Memory> {
     state: Rc<State>,
     outbox: Outbox,
     /// The right to propose entries; one task holds it at a time.
-    turn: Lock<()>,
+    turn: Mutex<()>,
     /// Held for all steps of a change of the voters.
-    changing: Lock<()>,
+    changing: Mutex<()>,
     /// One above the last term whose lead it has given up.
     resigned: Watch,
     /// Closed when this ends.
@@ -308,7 +309,7 @@ impl<E: Env> Found<E> {
 
 /// The right to append the next entry.
 pub struct Turn<'a> {
-    _guard: runtime::Guard<'a, ()>,
+    _guard: MutexGuard<'a, ()>,
 }
 
 impl<E: Env, S: Memory> Quorum<E, S> {
@@ -354,8 +355,8 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             memory: memory.clone(),
             state: state.clone(),
             outbox,
-            turn: Lock::new(()),
-            changing: Lock::new(()),
+            turn: Mutex::new(()),
+            changing: Mutex::new(()),
             resigned: Watch::new(0),
             ended: Watch::new(0),
             why: RefCell::default(),

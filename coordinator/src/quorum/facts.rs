@@ -12,12 +12,11 @@ use std::rc::Rc;
 use engine::env::{Env, File, Open};
 use engine::ids::BrokerId;
 use engine::mutants::is_active;
-use openraft::async_runtime::Mutex;
 use rkyv::{Archive, Deserialize, Serialize};
+use tokio::sync::Mutex;
 
 use super::layout::{LogIdV1, SealError, VoteV1, seal, unseal};
 use super::mutant::Mutant;
-use super::runtime::Lock;
 use super::types::{Directory, LogId, Vote};
 
 const MAGIC: &[u8; 4] = b"RBqf";
@@ -108,7 +107,7 @@ struct Inner<E: Env> {
     files: [E::File; 2],
     now: RefCell<HardStateV2>,
     /// One write at a time.
-    writing: Lock<()>,
+    writing: Mutex<()>,
 }
 
 /// Why the facts of a directory cannot be used.
@@ -223,7 +222,7 @@ impl<E: Env> HardState<E> {
         let files = [slot(env, &dir.join(SLOTS[0])).await?, slot(env, &dir.join(SLOTS[1])).await?];
         // Also when they were there: their names may not have been durable.
         env.sync_dir(dir).await?;
-        let facts = HardState(Rc::new(Inner { files, now: now.into(), writing: Lock::new(()) }));
+        let facts = HardState(Rc::new(Inner { files, now: now.into(), writing: Mutex::new(()) }));
         if is_active(Mutant::VoteForgotten) {
             facts.0.now.borrow_mut().vote = None;
         }

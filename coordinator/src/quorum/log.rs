@@ -23,13 +23,13 @@ use std::rc::Rc;
 use engine::env::{Env, Queue};
 use engine::mutants::is_active;
 use engine::wait::Watch;
-use openraft::async_runtime::OneshotSender;
 use openraft::storage::IOFlushed;
+use tokio::sync::oneshot;
 
 use super::Room;
 use super::facts::HardState;
 use super::mutant::Mutant;
-use super::runtime::{World, oneshot};
+use super::runtime::World;
 use super::types::{Entry, LogId, Membership, Payload, Types};
 use writer::Writer;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use engine::env::Env;
 use engine::ids::BrokerId;
 use openraft::ChangeMembers;
-use openraft::async_runtime::{Mutex, WatchReceiver};
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 
 use super::change::{ChangeError, Plan};

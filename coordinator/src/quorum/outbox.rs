@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use engine::ids::BrokerId;
 use engine::wait::Watch;
-use openraft::async_runtime::OneshotSender;
-
-use super::runtime::oneshot;
+use tokio::sync::oneshot;
 
 /// Most queued messages. Older ones, whose senders no longer wait, are dropped first.
 const MESSAGES_MAX: usize = 1_000;
@@ -52,7 +50,7 @@ impl Answering {
 
     /// Whether the sender still waits for the response.
     pub fn is_wanted(&self) -> bool {
-        self.0.is_wanted()
+        !self.0.is_closed()
     }
 }
 

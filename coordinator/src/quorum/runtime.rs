@@ -1,5 +1,5 @@
 //! openraft's runtime on this crate's environment: tasks, time, randomness, channels. It knows
-//! nothing of quorums.
+//! nothing of quorums. The channels and the lock are tokio's, which need no runtime.
 //!
 //! openraft asks its runtime through functions without a receiver, so that the environment must be
 //! found from where a task is polled. Every future that openraft runs is wrapped in a [`Within`],
@@ -20,15 +20,11 @@ use engine::env::{Env, Queue};
 use engine::time::Instant;
 use futures_lite::future;
 use openraft::async_runtime::AsyncRuntime;
+use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot};
+use tokio::sync::oneshot::{self, error::RecvError};
 
-mod mpsc;
-mod mutex;
-pub(super) mod oneshot;
 mod watch;
 
-pub(crate) use mpsc::Channels;
-pub(crate) use mutex::{Guard, Lock};
-pub(crate) use oneshot::{Dropped, Oneshots};
 pub(crate) use watch::Watches;
 
 thread_local! {
@@ -254,7 +250,7 @@ impl<F: Future> Future for Timeout<F> {
 pub struct Joined<T>(oneshot::Receiver<T>);
 
 impl<T> Future for Joined<T> {
-    type Output = Result<T, Dropped>;
+    type Output = Result<T, RecvError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.0).poll(context)
@@ -262,17 +258,17 @@ impl<T> Future for Joined<T> {
 }
 
 impl AsyncRuntime for Runtime {
-    type JoinError = Dropped;
+    type JoinError = RecvError;
     type JoinHandle<T: 'static> = Joined<T>;
     type Sleep = Sleep;
     type Instant = Moment;
     type TimeoutError = TimeIsUp;
     type Timeout<R, T: Future<Output = R>> = Timeout<T>;
     type ThreadLocalRng = Draws;
-    type Mpsc = Channels;
+    type Mpsc = TokioMpsc;
     type Watch = Watches;
-    type Oneshot = Oneshots;
-    type Mutex<T: 'static> = Lock<T>;
+    type Oneshot = TokioOneshot;
+    type Mutex<T: 'static> = TokioMutex<T>;
 
     fn spawn<T>(future: T) -> Joined<T::Output>
     where
@@ -282,7 +278,7 @@ impl AsyncRuntime for Runtime {
         let world = World::current();
         let (sender, receiver) = oneshot::channel();
         let task = world.within(async move {
-            let _ = openraft::async_runtime::OneshotSender::send(sender, future.await);
+            let _ = sender.send(future.await);
         });
         world.0.spawn(Box::pin(task));
         Joined(receiver)
@@ -305,7 +301,7 @@ impl AsyncRuntime for Runtime {
     }
 
     /// No: a panic ends the process, or the test.
-    fn is_panic(_error: &Dropped) -> bool {
+    fn is_panic(_error: &RecvError) -> bool {
         false
     }
 

@@ -18,11 +18,10 @@ use std::rc::Rc;
 use engine::crc::crc32c;
 use engine::env::{Env, File, Open, retry_on_emfile};
 use engine::mutants::is_active;
-use openraft::async_runtime::Mutex;
+use tokio::sync::Mutex;
 
 use super::layout::{self, SealError, SnapshotMetaV1};
 use super::mutant::Mutant;
-use super::runtime::Lock;
 use super::types::SnapshotMeta;
 
 /// The prefix of snapshot names. The index of the first entry after the snapshot follows, in 20
@@ -55,7 +54,7 @@ struct Inner<E: Env> {
     env: E,
     dir: PathBuf,
     /// One write at a time. It has the snapshot that is whole in [`RECEIVED`].
-    writing: Lock<Option<SnapshotMeta>>,
+    writing: Mutex<Option<SnapshotMeta>>,
 }
 
 /// A snapshot in memory.
@@ -73,7 +72,7 @@ pub(super) fn end_of(meta: &SnapshotMeta) -> u64 {
 impl<E: Env> Snapshots<E> {
     /// The snapshots in `dir`, which must exist.
     pub(super) fn new(env: &E, dir: &Path) -> Snapshots<E> {
-        let (env, dir, writing) = (env.clone(), dir.to_owned(), Lock::new(None));
+        let (env, dir, writing) = (env.clone(), dir.to_owned(), Mutex::new(None));
         Snapshots(Rc::new(Inner { env, dir, writing }))
     }
 

@@ -1,4 +1,6 @@
 //! A value with many readers, which are woken when it changes.
+//!
+//! tokio's wakes its readers in a random order, so a seed would not repeat a simulation.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::future::poll_fn;
