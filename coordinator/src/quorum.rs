@@ -579,6 +579,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         let inner = &self.0;
         let mut metrics = inner.raft.metrics();
         let mut taken = metrics.borrow_and_update().snapshot;
+        let mut is_electable = false;
         loop {
             let (snapshot, ended) = {
                 let metrics = metrics.borrow_and_update();
@@ -586,7 +587,11 @@ impl<E: Env, S: Memory> Quorum<E, S> {
                 // Until its removal is committed, a voter may be the only one that can be elected.
                 let committed = inner.state.membership();
                 let votes = self.votes_in(membership) || self.votes_in(committed.membership());
-                inner.raft.runtime_config().elect(votes);
+                // Each call wakes openraft, which sends its metrics again, and so wakes this loop.
+                if votes != is_electable {
+                    is_electable = votes;
+                    inner.raft.runtime_config().elect(votes);
+                }
                 (metrics.snapshot, metrics.running_state.is_err())
             };
             if ended || inner.ended.is_closed() {
