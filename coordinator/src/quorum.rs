@@ -53,6 +53,7 @@ mod addresses;
 mod change;
 mod facts;
 mod greeting;
+mod heartbeats;
 pub(crate) mod layout;
 mod log;
 mod members;
@@ -69,7 +70,6 @@ mod snapshots;
 mod status;
 mod storage;
 mod succession;
-mod ticks;
 mod twins;
 pub mod types;
 mod wire;
@@ -340,7 +340,6 @@ impl<E: Env, S: Memory> Quorum<E, S> {
             is_lagging: Cell::new(false),
             is_stalled: Cell::new(false),
             incoming: RefCell::default(),
-            heard_at: Watch::new(0),
         };
         let quorum = Quorum(Rc::new(Inner {
             env: env.clone(),
@@ -364,7 +363,7 @@ impl<E: Env, S: Memory> Quorum<E, S> {
         }));
         quorum.begin().await?;
         env.spawn(Queue::Background, quorum.clone().keep_short());
-        env.spawn(Queue::Replication, quorum.clone().pace());
+        env.spawn(Queue::Replication, quorum.clone().send_heartbeats());
         env.spawn(Queue::Request, quorum.0.world.within(quorum.clone().greet_all()));
         Ok((quorum, *opened))
     }
@@ -703,6 +702,8 @@ fn config(options: &Options) -> openraft::Config {
         // of the one that it replaces, and lead a second quorum if that was once the only voter.
         // `keep_short` enables elections when the log names this directory.
         enable_elect: false,
+        // `send_heartbeats` takes the place of this timer.
+        enable_tick: false,
         enable_pre_vote: Some(true),
         // State is in memory: a leader that comes back must learn what is committed.
         enable_leader_restore: Some(false),

@@ -127,11 +127,6 @@ impl<E: Env> Peers<E> {
         }))
     }
 
-    /// The time on this node.
-    pub(super) fn now(&self) -> Instant {
-        self.0.env.now()
-    }
-
     /// Whether this node has anything of a quorum's log.
     pub(super) fn has_log(&self) -> bool {
         let (log, state) = (&self.0.log, &self.0.state);

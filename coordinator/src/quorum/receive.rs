@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use engine::env::{Env, ErrorClass};
 use engine::ids::BrokerId;
-use engine::wait::Watch;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::raft::{
@@ -47,8 +46,6 @@ pub(super) struct Receiving<E: Env, S: Memory> {
     pub is_stalled: Cell<bool>,
     /// The snapshot that is coming in, piece by piece.
     pub incoming: RefCell<Option<Incoming>>,
-    /// When the last heartbeat or entry that was accepted arrived, in nanoseconds.
-    pub heard_at: Watch,
 }
 
 /// The part of a snapshot received so far.
@@ -62,7 +59,6 @@ pub(super) struct Incoming {
 impl<E: Env, S: Memory> Receiving<E, S> {
     /// The response to a message. Never fails: a refusal is a response too.
     pub(super) async fn receive(&self, message: &[u8]) -> Vec<u8> {
-        let arrived_at = self.peers.now();
         let body = match AskV1::decode(message) {
             Err(error) => ReplyBodyV1::Refused(RefusalV1::Unreadable(error.to_string())),
             // Each would hold a connection for as long as the stall lasts.
@@ -78,9 +74,6 @@ impl<E: Env, S: Memory> Receiving<E, S> {
                 Ok(Ok(())) => self.answer(ask).await.unwrap_or_else(ReplyBodyV1::Refused),
             },
         };
-        if body == ReplyBodyV1::Appended {
-            self.heard_at.raise(arrived_at.nanos());
-        }
         let is_short = body == ReplyBodyV1::Appended && self.log.room().await == Room::Short;
         let is_lagging = body == ReplyBodyV1::Appended && self.is_lagging.get();
         let mut reply = self.peers.reply(body).encode();
