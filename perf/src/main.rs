@@ -30,6 +30,7 @@ mod device;
 mod engine_log;
 mod error;
 mod fetch;
+mod files;
 mod groups;
 mod healing;
 mod histogram;

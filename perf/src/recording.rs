@@ -326,12 +326,6 @@ impl Recording {
         }
     }
 
-    /// Writes it.
-    pub fn write(&self, path: &Path) -> Result<(), PerfError> {
-        let text = serde_json::to_vec_pretty(self).expect("its keys are texts");
-        fs::write(path, text).map_err(system(format!("writing {}", path.display())))
-    }
-
     /// Whether ratios may be shown for `system`: not if its warm-up is known to be incomplete.
     pub fn is_warm(&self, system: &str) -> bool {
         let facts = self.systems.iter().find(|facts| facts.name == system);

@@ -169,7 +169,7 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         let survives = promise.survives(&Layout::default());
         report.note(&format!("{:<19}survives: {survives}", promise.label));
     }
-    run.write(&args.out)?;
+    crate::files::write_json(&args.out, &run)?;
     report.end();
     Ok(())
 }

@@ -1,10 +1,9 @@
 //! The files that a run writes to its directory.
 
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::error::{PerfError, named};
+use crate::error::PerfError;
 use crate::histogram::{Interval, interval_log, percentiles};
 use crate::page;
 use crate::recording::{Point, Recording};
@@ -13,11 +12,8 @@ use crate::summary::cells;
 /// Writes `run.json`, `report.html`, `run.hlog` with every histogram, the charts, and an `.hgrm`
 /// for the responses of each system and promise at the equal rate.
 pub fn write(dir: &Path, run: &Recording) -> Result<(), PerfError> {
-    run.write(&dir.join("run.json"))?;
-    let put = |name: &str, bytes: &[u8]| {
-        let path = dir.join(name);
-        fs::write(&path, bytes).map_err(named("writing", &path))
-    };
+    crate::files::write_json(&dir.join("run.json"), run)?;
+    let put = |name: &str, bytes: &[u8]| crate::files::write(&dir.join(name), bytes);
     put("report.html", page::render(run)?.as_bytes())?;
     for (name, plot) in page::plots(run)? {
         put(&name, plot.as_bytes())?;

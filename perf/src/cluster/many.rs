@@ -86,8 +86,7 @@ fn restart(
     }
     let written = begun.elapsed();
     let begun = Instant::now();
-    nodes.launch(RESTARTED)?;
-    nodes.wait_ready(RESTARTED)?;
+    nodes.revive(RESTARTED)?;
     let ready = begun.elapsed();
     wait_in_sync(nodes, topics)?;
     let back = begun.elapsed();

@@ -116,8 +116,7 @@ fn move_once(
     thread::sleep(AROUND);
     let acked = writing.end()?;
     if way == Way::Shutdown {
-        nodes.launch(before)?;
-        nodes.wait_ready(before)?;
+        nodes.revive(before)?;
     }
     view::until("all replicas in sync", || {
         let seen = view::partitions(&mut admin, &topic.name)?;

@@ -2,7 +2,6 @@
 //! temporary data directory. This is the same cluster as `scripts/cluster` starts.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -12,7 +11,8 @@ use client::admin::Admin;
 use nix::sys::signal::Signal;
 
 use crate::broker::{self, DataDir, binary, free_ports};
-use crate::error::{PerfError, system};
+use crate::error::PerfError;
+use crate::files;
 use crate::process::{Process, await_ready};
 
 /// Ids of the brokers.
@@ -127,6 +127,18 @@ impl Nodes {
         self.wait_gone(id)
     }
 
+    /// SIGTERM, and waits until the process is gone.
+    pub fn stop(&mut self, id: i32) -> Result<(), PerfError> {
+        self.signal(id, Signal::SIGTERM)?;
+        self.wait_gone(id)
+    }
+
+    /// Starts a stopped broker, and waits until it serves.
+    pub fn revive(&mut self, id: i32) -> Result<(), PerfError> {
+        self.launch(id)?;
+        self.wait_ready(id)
+    }
+
     /// Sends a signal and does not wait.
     pub fn signal(&self, id: i32, signal: Signal) -> Result<(), PerfError> {
         let process = self.node(id).process.as_ref();
@@ -149,7 +161,7 @@ impl Nodes {
     }
 
     /// Waits until a broker that was started serves.
-    pub fn wait_ready(&mut self, id: i32) -> Result<(), PerfError> {
+    fn wait_ready(&mut self, id: i32) -> Result<(), PerfError> {
         await_ready(self.node_mut(id).process.as_mut_slice(), LOOK, |process| {
             match process.first().map(Process::output).unwrap_or_default() {
                 output if output.contains(READY) => Ok(()),
@@ -199,7 +211,6 @@ impl Nodes {
             ],
         });
         lines.extend_from_slice(more);
-        let written = fs::write(self.file(id, "properties"), lines.join("\n"));
-        written.map_err(system("writing a node's settings"))
+        files::write(&self.file(id, "properties"), lines.join("\n"))
     }
 }

@@ -5,8 +5,6 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
-
 use super::{Args, Cluster, load};
 use crate::cluster::nodes::BROKERS;
 use crate::cluster::view;
@@ -46,11 +44,9 @@ pub fn run(
     scrubs(args, cluster, topic, report)?;
     // Its leader gets the flipped bit.
     let victim = BROKERS[0];
-    cluster.nodes.signal(victim, Signal::SIGTERM)?;
-    cluster.nodes.wait_gone(victim)?;
+    cluster.nodes.stop(victim)?;
     flip(&cluster.disk(victim).path().join("data").join(large.id.to_string()).join("0"))?;
-    cluster.nodes.launch(victim)?;
-    cluster.nodes.wait_ready(victim)?;
+    cluster.nodes.revive(victim)?;
     cluster.settle(&large)?;
     cluster.start_scrub(victim)?;
     let health = view::until("the repair", || {

@@ -80,8 +80,7 @@ fn pause(
     if fault == What::Kills {
         cluster.nodes.kill(victim)?;
         let longest = end_after(DOWN)?;
-        cluster.nodes.launch(victim)?;
-        cluster.nodes.wait_ready(victim)?;
+        cluster.nodes.revive(victim)?;
         return Ok(longest);
     }
     thread::scope(|scope| {

@@ -1,13 +1,12 @@
 //! The tables, charts and files of a matrix. A difference is claimed only if the ranges over the rounds are apart.
 
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::{Run, Turn};
-use crate::error::{PerfError, named};
+use crate::error::PerfError;
 use crate::histogram::{Interval, interval_log};
 use crate::latency::Latencies;
 use crate::page::chart::{Axis, COLORS, Chart, Line};
@@ -217,14 +216,11 @@ fn html_of(run: &Run, parts: &[Part<'_>]) -> Markup {
 
 /// Writes `matrix.json`, `matrix.html`, `matrix.hlog` with every histogram, and the charts. Returns the tables.
 pub(super) fn write(dir: &Path, run: &Run) -> Result<Vec<Sheet>, PerfError> {
-    let put = |name: &str, bytes: &[u8]| {
-        let path = dir.join(name);
-        fs::write(&path, bytes).map_err(named("writing", &path))
-    };
+    let put = |name: &str, bytes: &[u8]| crate::files::write(&dir.join(name), bytes);
     let file_name = |text: &str| {
         Vec::from_iter(text.split([' ', '=', ':', '/', ',']).filter(|it| !it.is_empty())).join("-")
     };
-    put("matrix.json", &serde_json::to_vec_pretty(run).expect("it has only numbers and texts"))?;
+    crate::files::write_json(&dir.join("matrix.json"), run)?;
     let (parts, mut intervals) = (parts(run)?, Vec::new());
     put("matrix.html", html_of(run, &parts).into_string().as_bytes())?;
     for part in &parts {

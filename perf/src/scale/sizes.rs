@@ -9,7 +9,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use client::admin::Partition;
-use nix::sys::signal::Signal;
 
 use super::{Args, What};
 use crate::cluster::nodes::{COORDINATORS, NodeArgs, Nodes};
@@ -124,13 +123,11 @@ fn measure(args: &Args, size: Size) -> Result<[f64; FIGURES.len()], PerfError> {
     settle(nodes, &topics, is_alone)?;
 
     let start = |nodes: &mut Nodes| {
-        nodes.launch(SUBJECT)?;
-        nodes.wait_ready(SUBJECT)?;
+        nodes.revive(SUBJECT)?;
         settle(nodes, &topics, is_whole).map(|()| cpu(nodes, &[SUBJECT]))
     };
     let recovery = start(nodes)?;
-    nodes.signal(SUBJECT, Signal::SIGTERM)?;
-    nodes.wait_gone(SUBJECT)?;
+    nodes.stop(SUBJECT)?;
     let started = start(nodes)?;
 
     thread::sleep(args.rest);

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use client::admin::{Alter, Resource, all};
 use engine::batch::{BatchBuilder, NewRecord};
-use nix::sys::signal::Signal;
 use wire::list_offsets::LATEST_TIERED;
 
 use super::Name;
@@ -59,12 +58,10 @@ fn set(nodes: &Nodes, name: &str, value: &str) -> Result<(), PerfError> {
 
 /// The last broker loses the topic's files, and copies them again.
 pub fn rebuild(nodes: &mut Nodes, topic: &Topic) -> Result<(), PerfError> {
-    nodes.signal(BROKERS[2], Signal::SIGTERM)?;
-    nodes.wait_gone(BROKERS[2])?;
+    nodes.stop(BROKERS[2])?;
     let dir = nodes.log_dir(BROKERS[2]).join(topic.id.to_string());
     fs::remove_dir_all(&dir).map_err(named("removing", &dir))?;
-    nodes.launch(BROKERS[2])?;
-    nodes.wait_ready(BROKERS[2])?;
+    nodes.revive(BROKERS[2])?;
     view::until_in_sync(nodes, topic, BROKERS[2])
 }
 

@@ -48,10 +48,8 @@ fn disturb(args: &Args, name: Name, nodes: &mut Nodes, topic: &Topic) -> Result<
         }
         Name::RollingRestart => {
             for id in BROKERS {
-                nodes.signal(id, Signal::SIGTERM)?;
-                nodes.wait_gone(id)?;
-                nodes.launch(id)?;
-                nodes.wait_ready(id)?;
+                nodes.stop(id)?;
+                nodes.revive(id)?;
                 view::until_in_sync(nodes, topic, id)?;
             }
         }

@@ -123,8 +123,7 @@ pub fn replace(args: &Args, minio: &Minio, report: &Report) -> Result<(), PerfEr
     await_in_sync(BROKERS.len() - 1)?;
     let dir = nodes.path().join(victim.to_string());
     fs::remove_dir_all(&dir).map_err(named("emptying", &dir))?;
-    nodes.launch(victim)?;
-    nodes.wait_ready(victim)?;
+    nodes.revive(victim)?;
     await_in_sync(BROKERS.len())?;
     let [all, copied] = [SUBJECT, victim]
         .map(|id| log_bytes(&nodes.path().join(id.to_string()).join(topic.id.to_string())));

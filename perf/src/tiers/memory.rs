@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use engine::env::sim::random::mix;
-use nix::sys::signal::Signal;
 
 use super::{Args, SUBJECT, TIERED, await_upload, evict, on_threads, read, set};
 use crate::broker::{self, DataDir};
@@ -30,10 +29,8 @@ pub fn of_readers(
     size: &str,
     report: &Report,
 ) -> Result<(), PerfError> {
-    nodes.signal(SUBJECT, Signal::SIGTERM)?;
-    nodes.wait_gone(SUBJECT)?;
-    nodes.launch(SUBJECT)?;
-    nodes.wait_ready(SUBJECT)?;
+    nodes.stop(SUBJECT)?;
+    nodes.revive(SUBJECT)?;
     topic::wait(&mut nodes.connect(SUBJECT)?, &topic.name, ends.len())?;
     let (pid, address) = (nodes.pid(SUBJECT).expect("it was started"), &nodes.address(SUBJECT));
     let resident = || machine::process_memory(pid, "RssAnon").unwrap_or(0);

@@ -1,12 +1,9 @@
 //! The results of `perf transactions`: their file format and their summary.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::Path;
 
 use serde::{Serialize, Serializer};
 
-use crate::error::{PerfError, named};
 use crate::histogram::Encoded;
 use crate::latency::Latencies;
 use crate::recording::SystemFacts;
@@ -113,12 +110,6 @@ pub fn merged<'l>(all: impl Iterator<Item = &'l Latencies>) -> Latencies {
 }
 
 impl Run {
-    /// Writes it as JSON.
-    pub fn write(&self, path: &Path) -> Result<(), PerfError> {
-        let text = serde_json::to_vec_pretty(self).expect("its keys are texts");
-        fs::write(path, text).map_err(named("writing", path))
-    }
-
     /// Every promise with every number of copiers.
     pub fn loads(&self) -> BTreeSet<(&'static str, usize)> {
         self.copies.iter().map(|turn| (turn.promise, turn.copiers)).collect()
