@@ -20,7 +20,8 @@ from pathlib import Path
 from struct import calcsize, pack, unpack
 
 import nodes
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
+import waiting
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from nodes import Cluster, Node, until
@@ -58,6 +59,12 @@ class Acknowledged:
 
 def as_records(message: Message) -> Records:
     return {f"{message.topic()}/{message.partition()}/{message.offset()}": [message.key().decode(), message.value().decode()]}
+
+
+def committed_offsets(consumer: Consumer) -> list[int]:
+    """Waits until the group's coordinator has settled."""
+    found = waiting.until(lambda: consumer.committed(OFFSETS, TIMEOUT), "the group's coordinator", ignored=(KafkaException,))
+    return [it.offset for it in found]
 
 
 class Workload:
@@ -145,7 +152,7 @@ class Workload:
             self.transact()
 
         consumer = self.consumer()
-        consumer.committed(OFFSETS, TIMEOUT)  # waits for the coordinator
+        committed_offsets(consumer)
         consumer.commit(offsets=OFFSETS, asynchronous=False)
         consumer.close()
         self.append("none", "recent", 40, RECENT)
@@ -180,7 +187,7 @@ class Workload:
                 found |= as_records(message)
         wrong = sorted(at for at in found | self.state.committed if found.get(at) != self.state.committed.get(at))
         assert not wrong, f"{len(wrong)} records differ: {wrong[:5]}"
-        offsets = [it.offset for it in consumer.committed(OFFSETS, TIMEOUT)]
+        offsets = committed_offsets(consumer)
         assert offsets == [it.offset for it in OFFSETS], f"the group's offsets: {offsets}"
         consumer.close()
 
