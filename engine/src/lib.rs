@@ -82,6 +82,7 @@ pub mod mutants;
 pub mod prefetch;
 pub mod producers;
 pub mod segment;
+pub mod splitmix;
 pub mod store;
 pub mod time;
 pub mod wait;

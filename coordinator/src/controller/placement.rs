@@ -8,9 +8,9 @@
 
 use std::collections::BTreeMap;
 
-use engine::env::sim::random::mix;
 use engine::ids::BrokerId;
 use engine::mutants::is_active;
+use engine::splitmix::mix;
 
 use super::{Mutant, Refusal, RefusalKind, Rules};
 use crate::cluster::{Cluster, Partition, Replicas, Topic};

@@ -1,6 +1,6 @@
 //! A generator for one decision, seeded from the words that came with it (SplitMix64).
 
-use engine::env::sim::random::mix;
+use engine::splitmix::mix;
 
 /// Not for secrets: ids only.
 pub(super) struct Random {

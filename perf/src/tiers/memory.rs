@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use engine::env::sim::random::mix;
+use engine::splitmix::mix;
 
 use super::{Args, SUBJECT, TIERED, await_upload, evict, on_threads, read, set};
 use crate::broker::{self, DataDir};

@@ -7,10 +7,10 @@ use coordinator::cluster::{
     ClusterId, DirectoryId, Endpoint, Incarnation, Partition, PartitionEpoch, Topic,
 };
 use coordinator::controller::*;
-use engine::env::sim::random::mix;
 use engine::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition,
 };
+use engine::splitmix::mix;
 
 /// How many kinds of requests there are.
 pub const REQUESTS: u8 = 16;

@@ -27,7 +27,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use super::random::{Random, Stream, mix};
+use super::random::{Random, Stream};
+use crate::splitmix::mix;
 use crate::time::Instant;
 
 /// Polls without any event (timer, disk, network) in between: more is a livelock.

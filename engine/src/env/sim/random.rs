@@ -2,6 +2,8 @@
 
 use std::cell::Cell;
 
+use crate::splitmix::mix;
+
 /// The purpose of a stream. Drawing from one stream does not advance the others, so a change of
 /// (say) the workload keeps the disk's behaviour for the same seed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,13 +62,6 @@ impl Random {
             items.swap(last, self.below(last as u64 + 1) as usize);
         }
     }
-}
-
-/// A bijection of 64 bits in which every input bit moves about half of the output bits.
-pub const fn mix(word: u64) -> u64 {
-    let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    word ^ (word >> 31)
 }
 
 #[cfg(test)]
