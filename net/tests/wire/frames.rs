@@ -129,7 +129,7 @@ fn field(shape: &Shape, version: Version, nullable: bool, random: &Random, out: 
                     let mut value = Vec::new();
                     field(f.shape, version, (f.nullable)(version.number), random, &mut value);
                     // We leave out a default. The other codec does not know that of a private field.
-                    let empty = [u8::from(matches!(f.shape, Shape::Array { .. }))];
+                    let empty = [u8::from(matches!(f.shape, Shape::Array { .. } | Shape::String))];
                     if tag >= 10_000 && (value == [0; 16] || value == empty) {
                         continue;
                     }
