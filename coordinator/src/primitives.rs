@@ -146,7 +146,7 @@ impl<'a> Reader<'a> {
         Ok((from.i16()?, Reader { from, is_flexible: false }))
     }
 
-    /// What follows the version, in flexible types. Any other version than `known` is an error.
+    /// Reads the flexible types behind the version. Any other version than `known` is an error.
     pub(crate) fn flexible(bytes: &'a [u8], known: i16) -> Result<Reader<'a>, RecordError> {
         let (version, reader) = Reader::plain(bytes)?;
         if version == known { Ok(reader.compact()) } else { Err(RecordError::Version(version)) }

@@ -35,7 +35,6 @@ use engine::wait::Watch;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::ProgressResponder;
 use openraft::{ServerState, SnapshotPolicy, StepDownPolicy};
-use tokio::sync::{Mutex, MutexGuard};
 
 use facts::{FactsError, HardState, Owner};
 use log::{Entries, LogError};
@@ -44,7 +43,7 @@ use network::Lines;
 use outbox::Outbox;
 use peers::Peers;
 use receive::Receiving;
-use runtime::World;
+use runtime::{Mutex, MutexGuard, World};
 use snapshots::{Snapshots, end_of};
 use storage::Storage;
 use types::{CommittedLeader, Decided, FOUNDER, Membership, Types, Voter, term_of};

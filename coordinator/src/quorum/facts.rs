@@ -13,10 +13,10 @@ use engine::env::{Env, File, Open};
 use engine::ids::BrokerId;
 use engine::mutants::is_active;
 use rkyv::{Archive, Deserialize, Serialize};
-use tokio::sync::Mutex;
 
 use super::layout::{LogIdV1, SealError, VoteV1, seal, unseal};
 use super::mutant::Mutant;
+use super::runtime::Mutex;
 use super::types::{Directory, LogId, Vote};
 
 const MAGIC: &[u8; 4] = b"RBqf";

@@ -24,12 +24,11 @@ use engine::env::{Env, Queue};
 use engine::mutants::is_active;
 use engine::wait::Watch;
 use openraft::storage::IOFlushed;
-use tokio::sync::oneshot;
 
 use super::Room;
 use super::facts::HardState;
 use super::mutant::Mutant;
-use super::runtime::World;
+use super::runtime::{World, oneshot};
 use super::types::{Entry, LogId, Membership, Payload, Types};
 use writer::Writer;
 

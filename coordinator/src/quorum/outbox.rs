@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use engine::ids::BrokerId;
 use engine::wait::Watch;
-use tokio::sync::oneshot;
+
+use super::runtime::oneshot;
 
 /// Most queued messages. Older ones, whose senders no longer wait, are dropped first.
 const MESSAGES_MAX: usize = 1_000;

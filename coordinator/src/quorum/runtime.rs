@@ -21,10 +21,11 @@ use engine::time::Instant;
 use futures_lite::future;
 use openraft::async_runtime::AsyncRuntime;
 use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot};
-use tokio::sync::oneshot::{self, error::RecvError};
+use tokio::sync::oneshot::error::RecvError;
 
 mod watch;
 
+pub(super) use tokio::sync::{Mutex, MutexGuard, oneshot};
 pub(crate) use watch::Watches;
 
 thread_local! {

@@ -18,10 +18,10 @@ use std::rc::Rc;
 use engine::crc::crc32c;
 use engine::env::{Env, File, Open, retry_on_emfile};
 use engine::mutants::is_active;
-use tokio::sync::Mutex;
 
 use super::layout::{self, SealError, SnapshotMetaV1};
 use super::mutant::Mutant;
+use super::runtime::Mutex;
 use super::types::SnapshotMeta;
 
 /// The prefix of snapshot names. The index of the first entry after the snapshot follows, in 20

@@ -268,8 +268,14 @@ pub const RULES: &[Rule] = &[
     Rule {
         name: "the runtime is named by environment files and process start only",
         applies: |path| {
-            // The admin listener runs beside the shards, on a runtime of its own.
-            let environment = ["engine/src/env/", "net/src/env/", "operate/src/http/server.rs"];
+            let environment = [
+                "engine/src/env/",
+                "net/src/env/",
+                // openraft's environment takes tokio's channels, which need no runtime.
+                "coordinator/src/quorum/runtime.rs",
+                // The admin listener runs beside the shards, on a runtime of its own.
+                "operate/src/http/server.rs",
+            ];
             !environment.iter().any(|prefix| path.starts_with(prefix)) && path != "net/src/main.rs"
         },
         find: |source| lines_with_any(source, &[&["glommio"], &["tokio"]]),
