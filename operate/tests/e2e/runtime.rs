@@ -1,4 +1,4 @@
-//! The choice of the event loop, as the ready line tells it.
+//! What a broker takes from the kernel: its event loop, as the ready line tells it, and huge pages.
 
 use super::*;
 
@@ -36,4 +36,16 @@ fn the_default_is_io_uring_and_a_fallback_names_its_reason() {
         let line = first_line(runtime, memlock);
         assert!(line.contains(expected), "{runtime:?}, {memlock}: {line}");
     }
+}
+
+/// An allocator may turn them off for its whole process, which makes direct reads and writes up to four times slower.
+#[test]
+fn the_cache_may_have_huge_pages() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let broker = Broker::start(dir.path());
+    let setting = |pid: u32| {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
+        status.lines().find(|line| line.starts_with("THP_enabled:")).map(str::to_owned)
+    };
+    assert_eq!(setting(broker.child.id()), setting(std::os::unix::process::parent_id()));
 }
