@@ -7,11 +7,12 @@ use std::rc::Rc;
 use super::walk::Access;
 pub(super) use super::walk::BatchIterator;
 use super::{Inner, Log};
-use crate::batch::RecordFault;
+use crate::batch::{HEADER_BYTES, RecordFault};
 use crate::env::{Caching, Env, File, Slice};
 use crate::ids::Offset;
 use crate::readers::ReaderId;
 use crate::segment::Segment;
+use crate::segment::index::interval_at;
 pub use crate::segment::tail::Limit;
 
 /// A reader that takes at least so many bytes from a file is likely to go on, so the next are read ahead …
@@ -270,6 +271,22 @@ impl<E: Env> Inner<E> {
             && !self.readers.borrow().want_below(from, self.env.now())
     }
 
+    /// The length of a read from the index entry of `from`. Of a long batch that crosses the limit it has only the header.
+    fn bytes_to_read(&self, segment: &Segment<E>, from: Offset, limit: Limit) -> usize {
+        let most = limit.bytes_max.saturating_add(self.interval() as usize);
+        let index = segment.index.borrow();
+        let Some(index) = index.as_ref() else { return most };
+        let (pos, base) = index.at_or_before(from).unwrap_or((0, segment.base));
+        let (pos, most) = (u64::from(pos), if base == from { limit.bytes_max } else { most });
+        let end = pos.saturating_add(most as u64);
+        let last = index.last_within(end, Offset::MAX).map_or(pos, |(last, _)| u64::from(last));
+        if last <= pos || segment.indexed_span(last).is_none_or(|span| last + span <= end) {
+            return most;
+        }
+        // Each batch begins within one interval of an entry.
+        most.min((last - pos) as usize + interval_at(self.interval(), last) as usize + HEADER_BYTES)
+    }
+
     async fn read_file(
         &self,
         segment: &Rc<Segment<E>>,
@@ -277,15 +294,16 @@ impl<E: Env> Inner<E> {
         limit: Limit,
         chunk: &mut Chunk,
     ) -> Result<bool, ReadError> {
-        let want = limit.bytes_max.saturating_add(self.interval() as usize);
-        let access = Access { first_bytes: want, is_alone: self.reads_alone(segment, from, limit) };
+        let first_bytes = self.bytes_to_read(segment, from, limit);
+        let access = Access { first_bytes, is_alone: self.reads_alone(segment, from, limit) };
         let mut walk = self.enter(segment, from, access).await?;
         let read = self.read_batches(&mut walk, from, limit, chunk).await;
         if walk.caching() == Caching::Keep {
             self.read_ahead(segment, walk.pos(), chunk.bytes);
         }
         if chunk.bytes > limit.bytes_max / 2 {
-            begin_next_read(&self.env, segment, chunk.next, want, walk.caching());
+            let bytes = self.bytes_to_read(segment, chunk.next, limit);
+            begin_next_read(&self.env, segment, chunk.next, bytes, walk.caching());
         }
         read
     }

@@ -1,4 +1,4 @@
-//! The cost of searches by time, of index files and of truncations. The model checks their results.
+//! The cost of reads, of searches by time, of index files and of truncations. The model checks their results.
 
 use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence, check_trusted};
 use engine::config::LogConfig;
@@ -9,6 +9,36 @@ use engine::log::{Bounds, Limit, Log};
 use engine::time::Timestamp;
 
 use crate::descriptors::{append, open, start};
+
+/// Four of its batches are just over the limit.
+#[test]
+fn a_read_leaves_out_the_batch_that_crosses_its_limit() {
+    let sim = Sim::new(1);
+    let node = sim.node();
+    let env = node.env();
+    node.run(async {
+        let shared = start(&env, Bounds::default()).await;
+        let log = open(&env, 0, LogConfig::default(), &shared).await;
+        for _ in 0..30 {
+            let mut builder = BatchBuilder::new(1 << 20);
+            let record = NewRecord { value: Some(&[7; 256 << 10]), ..NewRecord::default() };
+            builder.push(&record).expect("room");
+            let batch = builder.build().expect("uncompressed");
+            log.append(&check_trusted(&batch).expect("sound"), LeaderEpoch(0)).expect("taken");
+        }
+        log.close().await.expect("a healthy disk");
+        let log = open(&env, 0, LogConfig::default(), &shared).await;
+        let limit = Limit { bytes_max: 1 << 20, bound: log.end(), at_least_one: true };
+        let (before, mut from) = (node.disk().read_bytes(), Offset::ZERO);
+        while from < log.end() {
+            node.disk().drop_page_cache();
+            from = log.read(from, limit).await.expect("a healthy disk").next;
+        }
+        let read = node.disk().read_bytes() - before;
+        assert!((log.size()..log.size() / 10 * 11).contains(&read), "{read} of {}", log.size());
+    })
+    .expect("it runs");
+}
 
 /// Damage shows which bytes a search reads.
 #[test]

@@ -360,6 +360,11 @@ impl SimDisk {
         self.with(|disk| disk.queue.written_bytes)
     }
 
+    /// The bytes that have been read from the device.
+    pub fn read_bytes(&self) -> u64 {
+        self.with(|disk| disk.queue.read_bytes)
+    }
+
     /// Lets writes to the page cache go on while the device is slow or hangs. Otherwise they wait, as
     /// on a frozen file system.
     pub fn spare_page_cache(&self) -> &SimDisk {

@@ -21,6 +21,7 @@ pub struct Speed {
 pub(in super::super) struct DeviceQueue {
     pub speed: Option<Speed>,
     pub written_bytes: u64,
+    pub read_bytes: u64,
     /// The device is occupied until then.
     free_at: Instant,
 }
@@ -33,7 +34,10 @@ impl DeviceQueue {
                 self.written_bytes += bytes.len() as u64;
                 (bytes.len() as u64, 1)
             }
-            Op::Read { len, .. } => (*len as u64, 1),
+            Op::Read { len, .. } => {
+                self.read_bytes += *len as u64;
+                (*len as u64, 1)
+            }
             Op::Sync { .. } | Op::SyncDir { .. } | Op::SyncVolume { .. } => (0, 2),
             _ => return Duration::ZERO,
         };
