@@ -18,9 +18,10 @@ struct Pool {
 
 impl Pool {
     /// Lends `len` bytes. Spare buffers of other lengths make room for a new one.
-    fn lend(&mut self, len: usize) -> Option<Pages> {
+    fn lend(&mut self, len: usize) -> Option<ReadBuffer> {
         let room = POOLED_BYTES_MAX.checked_sub(self.lent_bytes + len)?;
-        let pages = match self.spare.iter().rposition(|it| it.len() == len) {
+        let spare = self.spare.iter().rposition(|it| it.len() == len);
+        let pages = match spare {
             Some(at) => self.spare.remove(at),
             None => Pages::new(len).ok()?,
         };
@@ -28,7 +29,7 @@ impl Pool {
             self.spare.remove(0);
         }
         self.lent_bytes += len;
-        Some(pages)
+        Some(ReadBuffer { pages: Some(pages), is_pooled: true, is_fresh: spare.is_none() })
     }
 }
 
@@ -43,6 +44,8 @@ pub(super) struct ReadBuffer {
     /// Taken only when it is dropped.
     pages: Option<Pages>,
     is_pooled: bool,
+    /// Its pages may not be mapped yet.
+    is_fresh: bool,
 }
 
 impl ReadBuffer {
@@ -53,14 +56,21 @@ impl ReadBuffer {
 
     /// At least `len` bytes that no other read has used.
     pub(super) fn unpooled(len: usize) -> io::Result<ReadBuffer> {
-        Ok(ReadBuffer { pages: Some(Pages::new(len)?), is_pooled: false })
+        Ok(ReadBuffer { pages: Some(Pages::new(len)?), is_pooled: false, is_fresh: true })
     }
 
     /// At least `len` bytes from the pool, if that has room and the length suits huge pages.
     pub(super) fn pooled(len: usize) -> Option<ReadBuffer> {
         let mut pool = (HUGE_PAGE_BYTES / 8..=POOLED_BYTES_MAX / 2).contains(&len).then(pool)?;
-        let pages = pool.lend(len.next_multiple_of(HUGE_PAGE_BYTES))?;
-        Some(ReadBuffer { pages: Some(pages), is_pooled: true })
+        pool.lend(len.next_multiple_of(HUGE_PAGE_BYTES))
+    }
+
+    /// Takes the page faults of new memory now, so that they do not count as the time of a device.
+    pub(super) fn populate(&mut self) {
+        if self.is_fresh {
+            self.pages.iter_mut().for_each(Pages::populate);
+            self.is_fresh = false;
+        }
     }
 
     pub(super) fn is_pooled(&self) -> bool {

@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
+use crate::env::BLOCK_ALIGN;
 use crate::time::Instant;
 
 #[cfg(test)]
@@ -16,7 +17,7 @@ mod tests;
 
 /// A device counts as syncing for so long after a sync that has followed another within this time.
 const SYNCING_FOR: Duration = Duration::from_millis(100);
-/// The shortest and the longest piece.
+/// The bounds of a piece's usual length.
 const PIECE_BYTES_MIN: u64 = 256 << 10;
 const PIECE_BYTES_MAX: u64 = 4 << 20;
 /// Half of the syncs that begin beside a lone piece may take this much longer than twice the time of a calm one.
@@ -27,14 +28,18 @@ const DEPTH_MAX: f64 = 64.0;
 const UNDELAYED: f64 = 1.25;
 /// From this speed on, in bytes per µs, a device needs no read-ahead, and can serve a second reader itself.
 const FAST_SPEED_MIN: u64 = 1_000;
-/// A device that is not known to be fast gets so many direct reads as probes, enough to turn the median …
-const PROBES: u32 = MEDIAN_SAMPLES as u32 / 2 + 1;
-/// … and as many again after this time.
+/// A fast device counts as such down to this speed, so that one near the bound does not change its way all the time.
+const STILL_FAST_SPEED_MIN: u64 = 600;
+/// A device's speed is this percentile of its measurements. Writes and a busy core only ever slow a read down.
+const SPEED_PERCENTILE: usize = 85;
+/// A device that is not known to be fast gets so many direct reads as probes.
+const PROBES: u32 = 8;
+/// The probes are repeated after this time.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 /// A piece waits at most so long for those before it, which may hang on a bad block, and as long for the syncs.
 const WAIT_MAX: Duration = Duration::from_millis(100);
-/// A median is of so many samples. It has to follow a device whose latency changes.
-const MEDIAN_SAMPLES: usize = 15;
+/// A percentile is of so many samples. It has to follow a device whose latency changes.
+const SAMPLES_MAX: usize = 15;
 
 /// The syncs and the long reads of one device.
 #[derive(Debug)]
@@ -44,13 +49,17 @@ pub(super) struct Pacer {
     /// The end of the last sync.
     synced_at: Option<Instant>,
     /// The times of the syncs that began without a piece in flight, in nanoseconds.
-    calm_nanos: Median,
-    /// The length of a piece that runs alone.
+    calm_nanos: Samples,
+    /// The usual length of a piece that runs alone.
     piece_bytes: u64,
     /// So many pieces may be in flight.
     depth: f64,
-    /// The pieces' speeds, in bytes per µs.
-    speed: Median,
+    /// The lengths and the times of the last reads.
+    reads: VecDeque<(u64, Range<Instant>)>,
+    /// The device's speed during each of those, in bytes per µs.
+    speed: Samples,
+    /// The device is so fast that the upkeep of the page cache would take more time than all else in a read.
+    is_fast: bool,
     /// The probes since the last pause, and the end of that pause.
     probes: u32,
     probes_from: Instant,
@@ -95,10 +104,12 @@ impl Default for Pacer {
             syncs: 0,
             syncing_until: Instant::ZERO,
             synced_at: None,
-            calm_nanos: Median::default(),
+            calm_nanos: Samples::default(),
             piece_bytes: PIECE_BYTES_MIN,
             depth: DEPTH_MAX,
-            speed: Median::default(),
+            reads: VecDeque::new(),
+            speed: Samples::default(),
+            is_fast: false,
             probes: 0,
             probes_from: Instant::ZERO,
             reading: 0,
@@ -131,7 +142,7 @@ impl Pacer {
 
     /// Learns from the time of a sync that began beside a piece.
     fn adapt(&mut self, nanos: u64) {
-        let calm = self.calm_nanos.get();
+        let calm = self.calm_nanos.percentile(50);
         let is_borne = nanos <= 2 * calm + SLACK.as_nanos() as u64;
         // Equal steps in both directions settle where half of the syncs are borne, whatever the outliers are.
         let bytes = if is_borne { self.piece_bytes * 17 / 16 } else { self.piece_bytes * 16 / 17 };
@@ -154,14 +165,9 @@ impl Pacer {
         self.syncing_until
     }
 
-    /// Whether the device is so fast that the upkeep of the page cache would take more time than all else in a read.
-    fn is_fast(&self) -> bool {
-        self.speed.get() >= FAST_SPEED_MIN
-    }
-
-    /// Whether it is fast, or its speed has to be probed. Reads through the page cache do not tell that speed.
+    /// Whether the device is fast, or its speed has to be probed. Reads through the page cache do not tell that speed.
     pub(super) fn may_be_fast(&self, now: Instant) -> bool {
-        now >= self.probes_from || self.is_fast()
+        now >= self.probes_from || self.is_fast
     }
 
     /// Counts the speed of a read that has reached the device.
@@ -170,9 +176,18 @@ impl Pacer {
         if bytes < PIECE_BYTES_MIN {
             return;
         }
-        let micros = during.end.since(during.start).as_micros() as u64;
-        self.speed.add(bytes / micros.max(1));
-        self.probes = if self.is_fast() { 0 } else { self.probes + 1 };
+        self.reads.truncate(SAMPLES_MAX - 1);
+        self.reads.push_front((bytes, during.clone()));
+        // Reads that overlap share the device, so each one counts with its part of this time.
+        let micros = |time: &Range<Instant>| (time.end.since(time.start).as_micros() as u64).max(1);
+        let part = |(bytes, time): &(u64, Range<Instant>)| {
+            let shared = time.start.max(during.start)..time.end.min(during.end);
+            if shared.is_empty() { 0 } else { bytes * micros(&shared) / micros(time) }
+        };
+        self.speed.add(self.reads.iter().map(part).sum::<u64>() / micros(&during));
+        let least = if self.is_fast { STILL_FAST_SPEED_MIN } else { FAST_SPEED_MIN };
+        self.is_fast = self.speed.percentile(SPEED_PERCENTILE) >= least;
+        self.probes = if self.is_fast { 0 } else { self.probes + 1 };
         if self.probes >= PROBES {
             (self.probes, self.probes_from) = (0, during.end.after(PROBE_EVERY));
         }
@@ -185,8 +200,10 @@ impl Pacer {
 
     /// Queues the next piece of a read that still has `bytes` to go.
     pub(super) fn queue(&mut self, bytes: u64, now: Instant) -> Piece {
-        let longest = if self.is_serial() { self.piece_bytes } else { PIECE_BYTES_MAX };
-        let bytes = bytes.min(longest.next_multiple_of(crate::env::BLOCK_ALIGN as u64));
+        let usual = if self.is_serial() { self.piece_bytes } else { PIECE_BYTES_MAX };
+        // The pieces are equal, because a short remainder would wait for its turn as long as a whole piece.
+        let pieces = ((bytes + usual / 2) / usual).max(1);
+        let bytes = bytes.min(bytes.div_ceil(pieces).next_multiple_of(BLOCK_ALIGN as u64));
         self.tickets += 1;
         self.waiting.insert(self.tickets);
         Piece { ticket: self.tickets, bytes, stage: Stage::Queued(now.after(WAIT_MAX)) }
@@ -200,7 +217,7 @@ impl Pacer {
             if now < until && !(fits && self.next_ticket() == Some(piece.ticket)) {
                 return Err(until);
             }
-            let patience = Duration::from_nanos(2 * self.calm_nanos.get()).min(WAIT_MAX);
+            let patience = Duration::from_nanos(2 * self.calm_nanos.percentile(50)).min(WAIT_MAX);
             piece.stage = Stage::Yielding(now.after(patience));
         }
         let Stage::Yielding(until) = piece.stage else { panic!("a piece starts once") };
@@ -224,20 +241,21 @@ impl Pacer {
     }
 }
 
-/// The median of the last samples, and 0 before the first.
+/// The last measurements of one kind.
 #[derive(Debug, Default)]
-struct Median(VecDeque<u64>);
+struct Samples(VecDeque<u64>);
 
-impl Median {
+impl Samples {
     fn add(&mut self, sample: u64) {
-        self.0.truncate(MEDIAN_SAMPLES - 1);
+        self.0.truncate(SAMPLES_MAX - 1);
         self.0.push_front(sample);
     }
 
-    fn get(&self) -> u64 {
-        let mut samples = [0; MEDIAN_SAMPLES];
+    /// Returns 0 before the first sample.
+    fn percentile(&self, percent: usize) -> u64 {
+        let mut samples = [0; SAMPLES_MAX];
         samples.iter_mut().zip(&self.0).for_each(|(copy, sample)| *copy = *sample);
         let count = self.0.len().max(1);
-        *samples[..count].select_nth_unstable(count / 2).1
+        *samples[..count].select_nth_unstable(count * percent / 100).1
     }
 }

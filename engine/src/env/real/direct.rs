@@ -44,6 +44,7 @@ impl DirectRead {
         let DirectRead { env, device, file, direct, range, mut buffer } = self;
         let (skip, len) = (range.start as usize % BLOCK_ALIGN, (range.end - range.start) as usize);
         let (pos, blocks) = (range.start - skip as u64, paced::blocks(range.start, len));
+        buffer.populate();
         let (begun, mut files, mut permit, mut done) = (env.now(), (direct, file), permit, 0);
         if let Some(ring) = env.ring() {
             // A submission waits for room in the device's queue, and the shard's other devices must not wait with it.

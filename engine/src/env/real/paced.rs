@@ -108,6 +108,7 @@ pub(super) fn read_direct(
 ) -> io::Result<Slice> {
     let skip = pos as usize % BLOCK_ALIGN;
     let (first, blocks) = (pos - skip as u64, blocks(pos, len));
+    pages.populate();
     let mut done = 0;
     while done < blocks {
         let turn = pacer.wait_for_turn((blocks - done) as u64);

@@ -91,7 +91,7 @@ fn a_sync_beside_any_piece_is_not_calm() {
     let [first, _second] = [(); 2].map(|()| start(&mut pacer, 1, at(0)).unwrap());
     pacer.end(&first, None);
     (0..100).for_each(|_| sync(&mut pacer, 9_000));
-    assert!(pacer.is_serial() && pacer.calm_nanos.get() == 1_000_000);
+    assert!(pacer.is_serial() && pacer.calm_nanos.percentile(50) == 1_000_000);
 }
 
 #[test]
@@ -111,6 +111,19 @@ fn pieces_start_in_order_and_after_the_sync_in_flight() {
 }
 
 #[test]
+fn a_read_leaves_no_short_remainder() {
+    let pieces = |kib: u64| {
+        let (mut pacer, mut left) = (serial(), kib << 10);
+        Vec::from_iter(std::iter::from_fn(|| {
+            let bytes = (left > 0).then(|| pacer.queue(left, at(0)).bytes())?;
+            left -= bytes;
+            Some(bytes >> 10)
+        }))
+    };
+    assert_eq!([4, 300, 400, 780].map(pieces), [&[4][..], &[300], &[200, 200], &[260, 260, 260]]);
+}
+
+#[test]
 fn neither_an_endless_sync_nor_a_hanging_piece_stops_the_reads() {
     let mut pacer = serial();
     sync(&mut pacer, 10_000_000);
@@ -125,15 +138,34 @@ fn neither_an_endless_sync_nor_a_hanging_piece_stops_the_reads() {
 
 #[test]
 fn only_a_fast_device_counts_as_fast() {
-    let mut pacer = Pacer::default();
+    let (mut pacer, mut now) = (Pacer::default(), 0);
     let read_at = |speed: u64| {
         for _ in 0..100 {
-            let piece = start(&mut pacer, 1 << 20, at(0)).unwrap();
-            pacer.end(&piece, Some(at(piece.bytes() / speed)));
+            let piece = start(&mut pacer, 1 << 20, at(now)).unwrap();
+            now += piece.bytes() / speed;
+            pacer.end(&piece, Some(at(now)));
         }
-        pacer.is_fast()
+        pacer.is_fast
     };
-    assert_eq!([3_000, 500, 1_500].map(read_at), [true, false, true]);
+    assert_eq!([3_000, 800, 500, 800, 1_500].map(read_at), [true, true, false, false, true]);
+}
+
+#[test]
+fn reads_that_overlap_tell_the_speed_of_their_device() {
+    // Eight reads of a mebibyte are always in flight.
+    let queued = |speed: u64| {
+        let (mut pacer, each) = (Pacer::default(), (1 << 20) / speed);
+        (0..80).for_each(|n| pacer.on_read(1 << 20, at(n * each)..at((n + 8) * each)));
+        pacer.is_fast
+    };
+    // The device reports eight of them at once.
+    let in_bursts = |speed: u64| {
+        let (mut pacer, burst) = (Pacer::default(), (8 << 20) / speed);
+        (0..8).for_each(|_| pacer.on_read(1 << 20, at(0)..at(burst)));
+        pacer.is_fast
+    };
+    assert_eq!([2_000, 900].map(queued), [true, false]);
+    assert_eq!([2_000, 900].map(in_bursts), [true, false]);
 }
 
 #[test]
@@ -168,5 +200,8 @@ fn a_slow_device_is_only_probed_until_it_turns_out_fast() {
     assert_eq!(direct_reads(PROBE_EVERY / 2, 300), 0);
     assert_eq!(direct_reads(PROBE_EVERY, 5_000), PROBES);
     assert_eq!(direct_reads(PROBE_EVERY, 300), 100);
-    assert!(direct_reads(Duration::ZERO, 5_000) <= 2 * PROBES, "many readers saturate it");
+    assert!(
+        direct_reads(Duration::ZERO, 5_000) <= SAMPLES_MAX as u32 + PROBES,
+        "it has become slow"
+    );
 }

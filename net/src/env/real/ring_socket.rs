@@ -24,7 +24,7 @@ use crate::env::{Contiguous, Gathered, slices_of};
 const HALF_CLOSED_PAUSE: Duration = Duration::from_millis(50);
 
 /// Most bytes of one send while producers wait for syncs. The shard does nothing else during it.
-const STEP_BYTES: usize = 2 << 20;
+const STEP_BYTES: usize = 512 << 10;
 
 pub(super) struct RingSocket {
     env: RealEnv,
