@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use coordinator::cluster::names::TOPIC_NAME_BYTES_MAX;
 pub(crate) use coordinator::cluster::names::is_internal;
-use coordinator::cluster::{Broker, Endpoint, Partition};
+use coordinator::cluster::{Broker, Endpoint, Partition, Topic};
 use coordinator::controller::{Refusal, Reply, Request};
 use coordinator::image::Image;
 use engine::ids::{PartitionIndex, TopicPartition};
@@ -29,31 +29,28 @@ pub const BODY_BYTES_MAX: usize = 16 << 20;
 /// The partition, if this broker leads it.
 pub(super) fn led<E: NetEnv>(
     shard: &Shard<E>,
-    image: &Image,
-    topic: &str,
+    topic: Option<&Arc<Topic>>,
     index: i32,
 ) -> Result<TopicPartition, Unavailable> {
-    let id = partition_if(image, topic, index, |it| it.leader == Some(shard.options().me))?;
+    let id = partition_if(topic, index, |it| it.leader == Some(shard.options().me))?;
     if shard.has_resigned(id) { Err(Unavailable::NotLeader) } else { Ok(id) }
 }
 
 /// The partition, if this broker leads or follows it.
 pub(super) fn held<E: NetEnv>(
     shard: &Shard<E>,
-    image: &Image,
-    topic: &str,
+    topic: Option<&Arc<Topic>>,
     index: i32,
 ) -> Result<TopicPartition, Unavailable> {
-    partition_if(image, topic, index, |it| it.replicas.contains(&shard.options().me))
+    partition_if(topic, index, |it| it.replicas.contains(&shard.options().me))
 }
 
 fn partition_if(
-    image: &Image,
-    topic: &str,
+    topic: Option<&Arc<Topic>>,
     index: i32,
     is_here: impl Fn(&Partition) -> bool,
 ) -> Result<TopicPartition, Unavailable> {
-    let topic = image.topic(topic).ok_or(Unavailable::Unknown)?;
+    let topic = topic.ok_or(Unavailable::Unknown)?;
     let index = PartitionIndex(index);
     let partition = topic.partition(index).ok_or(Unavailable::Unknown)?;
     if !is_here(partition) {

@@ -98,10 +98,11 @@ pub(crate) async fn list_offsets<E: NetEnv>(
     );
     for topic in request.topics.iter() {
         let denied = context.authorize(Operation::Describe, Resource::Topic(topic.name)).err();
+        let known = image.topic(topic.name);
         for partition in topic.partitions.iter() {
             let index = partition.partition_index;
             let wanted = Wanted::of(partition.timestamp, context.version);
-            let found = admin::led(shard, &image, topic.name, index);
+            let found = admin::led(shard, known, index);
             answers.push(match (wanted, found) {
                 _ if denied.is_some() => denied.map(Err),
                 (_, Ok(id)) if twice.binary_search(&(id.topic, index)).is_ok() => {
@@ -177,11 +178,12 @@ pub(crate) async fn offset_for_leader_epoch<E: NetEnv>(
             true => Ok(()),
             false => context.authorize(Operation::Describe, Resource::Topic(topic.topic)),
         };
+        let known = image.topic(topic.topic);
         let each = topic.partitions.iter().map(|partition| {
             let leader_epoch = epoch_of(partition.current_leader_epoch);
             let epoch = LeaderEpoch(partition.leader_epoch);
             allowed?;
-            let id = admin::led(shard, &image, topic.topic, partition.partition)
+            let id = admin::led(shard, known, partition.partition)
                 .map_err(|error| errors::of_unavailable(&error))?;
             Ok(Query::EndOfEpoch { id, leader_epoch, epoch })
         });
@@ -235,14 +237,15 @@ pub(crate) async fn delete_records<E: NetEnv>(
     let mut kept = BTreeMap::new();
     for topic in request.topics.iter() {
         let denied = context.authorize(Operation::Delete, Resource::Topic(topic.name)).err();
-        let is_kept = image.topic(topic.name).is_some_and(|topic| {
+        let known = image.topic(topic.name);
+        let is_kept = known.is_some_and(|topic| {
             *kept.entry(topic.id).or_insert_with(|| {
                 let config = shard.log_config(topic);
                 config.compacts && !config.deletes
             })
         });
         for partition in topic.partitions.iter() {
-            let found = admin::led(shard, &image, topic.name, partition.partition_index);
+            let found = admin::led(shard, known, partition.partition_index);
             let to = Offset::from_wire(partition.offset);
             answers.push(match found {
                 _ if denied.is_some() => denied,

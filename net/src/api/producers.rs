@@ -217,7 +217,7 @@ pub(crate) async fn describe_producers<E: NetEnv>(
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes.iter() {
             let found = named.clone().and_then(|()| {
-                let id = admin::held(shard, &image, topic.name, index).map_err(unavailable)?;
+                let id = admin::held(shard, image.topic(topic.name), index).map_err(unavailable)?;
                 if left == 0 || !seen.insert(id) {
                     let message = "Ask for fewer partitions, and for each of them once.";
                     return Err((ErrorCode::InvalidRequest, message.to_owned()));

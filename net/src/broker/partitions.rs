@@ -337,8 +337,11 @@ impl<E: NetEnv> Partitions<E> {
             if self.cx.phase.gate.is_closed() {
                 return Err(Unavailable::Stopping);
             }
+            if let Some(partition) = self.opened(id) {
+                return Ok(partition);
+            }
             let opening = match self.places.borrow().get(&id) {
-                Some(ReplicaState::Open(partition)) => return Ok(partition.clone()),
+                Some(ReplicaState::Open(_)) => unreachable!("an open partition is found above"),
                 Some(ReplicaState::Offline(why)) => return Err(Unavailable::Offline(why.clone())),
                 Some(ReplicaState::Opening(watch, _)) => Some(watch.clone()),
                 Some(ReplicaState::Short(_)) | None => None,

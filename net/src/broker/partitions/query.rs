@@ -12,6 +12,7 @@ use engine::mutants::is_active;
 use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::producers::ActiveProducer;
 use engine::time::Timestamp;
+use engine::wait::Watch;
 use replication::{Isolation, Partition};
 
 use crate::broker::concurrency::overlapped;
@@ -181,24 +182,32 @@ impl Query {
     }
 }
 
-/// Lets queries by the high watermark see the records that were acknowledged with acks=1 before them. The journal
-/// lingers over those while nobody waits. A slow device delays all of `asks` once, by [`SYNC_WAIT_MAX`].
-async fn await_syncs<E: NetEnv>(partitions: &Partitions<E>, asks: &[Query]) {
-    let asks = asks.iter().filter(|ask| match ask {
-        Query::FindOffset { point, .. } => {
-            matches!(point, Point::Latest | Point::MaxTimestamp | Point::Time(_))
+/// A sync that a query waits for: the watch on its log's durable end, and the offset that this has to reach.
+type AwaitedSync = (Watch, Offset);
+
+/// Starts the sync that lets a query by the high watermark see the records that were acknowledged with acks=1 before it.
+/// The journal lingers over those while nobody waits.
+fn hurry_sync<E: NetEnv>(partitions: &Partitions<E>, ask: &Query) -> Option<AwaitedSync> {
+    let partition = match ask {
+        Query::FindOffset {
+            id,
+            point: Point::Latest | Point::MaxTimestamp | Point::Time(_),
+            ..
         }
-        other => matches!(other, Query::DeleteBefore { .. }),
-    });
-    let unsynced = asks.filter_map(|ask| partitions.opened(ask.partition())).filter_map(|it| {
-        let (log, end) = (it.log(), it.log().end());
-        (log.durable_end() < end).then(|| {
-            log.hurry();
-            (log.durable(), end)
-        })
-    });
+        | Query::DeleteBefore { id, .. } => partitions.opened(*id)?,
+        _ => return None,
+    };
+    let (log, end) = (partition.log(), partition.log().end());
+    (log.durable_end() < end).then(|| {
+        log.hurry();
+        (log.durable(), end)
+    })
+}
+
+/// Waits for the syncs of a request. A slow device delays it once, by [`SYNC_WAIT_MAX`].
+async fn await_syncs<E: NetEnv>(partitions: &Partitions<E>, syncs: Vec<AwaitedSync>) {
     let until = partitions.cx.env().now().after(SYNC_WAIT_MAX);
-    for (durable, end) in Vec::from_iter(unsynced) {
+    for (durable, end) in syncs {
         in_time(&partitions.cx, Some(until), durable.reach(end.value())).await;
     }
 }
@@ -208,7 +217,6 @@ pub(crate) async fn tell_all<E: NetEnv>(
     partitions: &Rc<Partitions<E>>,
     asks: Vec<Query>,
 ) -> Vec<QueryResult> {
-    await_syncs(partitions, &asks).await;
     let is_deletion = |ask: &Query| matches!(ask, Query::DeleteBefore { .. });
     let may_ask_bucket = |ask: &Query| {
         (ask.is_search() || is_deletion(ask)) && partitions.archive().has(ask.partition())
@@ -229,16 +237,29 @@ pub(crate) async fn tell_all<E: NetEnv>(
         }
     };
     if let Some(at_once) = at_once {
+        let syncs = asks.iter().filter_map(|ask| hurry_sync(partitions, ask)).collect();
+        await_syncs(partitions, syncs).await;
         return Box::pin(overlapped(at_once, asks.into_iter().map(&tell))).await;
     }
-    let mut told = Vec::with_capacity(asks.len());
+    // Thousands of partitions do not fit the processor's cache, so only those that wait for a sync are visited twice.
+    let (mut told, mut syncs) = (Vec::with_capacity(asks.len()), Vec::new());
     for round in asks.chunks(ROUND_ITEMS_MAX) {
         partitions.prefetch(round.iter().map(|ask| (ask.partition(), 0)));
         for ask in round {
-            told.push(tell(ask.clone()).await);
+            match hurry_sync(partitions, ask) {
+                Some(sync) => {
+                    syncs.push(sync);
+                    told.push(None);
+                }
+                None => told.push(Some(tell(ask.clone()).await)),
+            }
         }
     }
-    told
+    await_syncs(partitions, syncs).await;
+    for (result, ask) in told.iter_mut().zip(asks).filter(|(result, _)| result.is_none()) {
+        *result = Some(tell(ask).await);
+    }
+    told.into_iter().map(|result| result.expect("each query has run")).collect()
 }
 
 /// Runs a query on the shard that owns the partition.
