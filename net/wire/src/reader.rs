@@ -123,6 +123,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next `len` bytes.
+    #[inline]
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         if len > self.remaining() {
             return Err(self.error(DecodeErrorKind::Truncated));
@@ -178,7 +179,18 @@ impl<'a> Reader<'a> {
     }
 
     /// Kafka's `unsigned varint`: 7 bits a byte, least significant first, at most five bytes.
+    #[inline]
     pub fn uvarint(&mut self) -> Result<u32, DecodeError> {
+        match self.bytes.get(self.at) {
+            Some(&byte) if byte < 0x80 => {
+                self.at += 1;
+                Ok(byte.into())
+            }
+            _ => self.long_uvarint(),
+        }
+    }
+
+    fn long_uvarint(&mut self) -> Result<u32, DecodeError> {
         let start = self.error(DecodeErrorKind::BadVarint);
         let mut value = 0u32;
         for shift in [0, 7, 14, 21, 28] {
@@ -211,6 +223,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Length of bytes, `None` for null: `int32`, or a varint one too high when flexible.
+    #[inline]
     fn bytes_len(&mut self, flexible: bool) -> Result<Option<usize>, DecodeError> {
         let start = self.error(DecodeErrorKind::BadLength);
         if flexible {
@@ -243,6 +256,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Kafka's (compact) nullable bytes and records.
+    #[inline]
     pub fn bytes(&mut self, flexible: bool) -> Result<Option<&'a [u8]>, DecodeError> {
         match self.bytes_len(flexible)? {
             None => Ok(None),

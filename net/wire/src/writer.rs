@@ -22,7 +22,12 @@ pub trait Sink {
     fn mark_error(&mut self, _code: ErrorCode) {}
 
     /// Kafka's `unsigned varint`.
+    #[inline]
     fn put_uvarint(&mut self, mut value: u32) {
+        // Most have one byte, and a copy of a known length needs no call.
+        if value < 0x80 {
+            return self.put(&[value as u8]);
+        }
         let mut bytes = [0; 5];
         let mut len = 0;
         while value >= 0x80 {
@@ -132,6 +137,7 @@ impl Sink for Writer {
         self.throttle_at = Some(self.bytes.len());
     }
 
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
