@@ -29,13 +29,14 @@ fn a_read_leaves_out_the_batch_that_crosses_its_limit() {
         log.close().await.expect("a healthy disk");
         let log = open(&env, 0, LogConfig::default(), &shared).await;
         let limit = Limit { bytes_max: 1 << 20, bound: log.end(), at_least_one: true };
+        log.read(Offset::new(29), limit).await.expect("it loads the index");
         let (before, mut from) = (node.disk().read_bytes(), Offset::ZERO);
         while from < log.end() {
             node.disk().drop_page_cache();
             from = log.read(from, limit).await.expect("a healthy disk").next;
         }
         let read = node.disk().read_bytes() - before;
-        assert!((log.size()..log.size() / 10 * 11).contains(&read), "{read} of {}", log.size());
+        assert!((log.size()..log.size() / 50 * 51).contains(&read), "{read} of {}", log.size());
     })
     .expect("it runs");
 }

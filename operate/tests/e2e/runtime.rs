@@ -1,4 +1,4 @@
-//! What a broker takes from the kernel: its event loop, as the ready line tells it, and huge pages.
+//! The broker's event loop, as the ready line tells it, and its huge pages.
 
 use super::*;
 
