@@ -21,7 +21,12 @@ const GROWTH_MAX: usize = 150 * MIB;
 
 fn start(data: &Path) -> Broker {
     raise_descriptors();
-    let variables = [("RINGBOLT_SHARD_QUEUED_BYTES_MAX", "16777216"), ("RINGBOLT_SHARDS", "1")];
+    let variables = [
+        ("RINGBOLT_SHARD_QUEUED_BYTES_MAX", "16777216"),
+        ("RINGBOLT_SHARDS", "1"),
+        // Otherwise freed memory stays resident for a second, and a faster machine frees more in that time.
+        ("MIMALLOC_PURGE_DELAY", "0"),
+    ];
     Broker::start_with(data, &variables)
 }
 
