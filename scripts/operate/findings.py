@@ -189,7 +189,9 @@ def trial_replicas() -> None:
         cluster[3].start()
         until(lambda: not kinds(cluster), "the rebuild")
         assert cluster.run("consume", "hits") == 3 * LINES
-        ok("a loss ends when a rebuild has brought the records back")
+        # They go only while another replica is in sync.
+        until(lambda: not list(own.parent.glob("*.damaged")), "the removal of the old files")
+        ok("a loss ends when a rebuild has brought the records back, and the old files go")
 
         cluster[3].stop()
         cluster.run("cluster", "move", "hits", 0, "--to", 2, *MOVE)
