@@ -2,7 +2,9 @@
 //! where neither has them. A slice keeps alive what it points into.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::walk::Access;
 pub(super) use super::walk::BatchIterator;
@@ -19,6 +21,8 @@ pub use crate::segment::tail::Limit;
 const SEQUENTIAL_BYTES_MIN: usize = 32 << 10;
 /// … eight times as many, and at most so many.
 const READ_AHEAD_BYTES_MAX: u64 = 8 << 20;
+/// The limits of reads whose successors begin early. A longer read does not come from the device in one piece.
+const OVERLAPPED_BYTES: RangeInclusive<usize> = 1 << 20..=3 << 20;
 
 /// The result of a read: whole batches in offset order. The first may begin before the requested
 /// offset (clients skip ahead). None reaches the bound.
@@ -157,15 +161,14 @@ impl<E: Env> Log<E> {
     }
 }
 
-/// Begins the read of `bytes` with which a reader would go on at `next`, unless they may still change.
+/// Begins the read of `bytes` with which a reader would go on at this entry of the index, unless they may still change.
 fn begin_next_read<E: Env>(
     env: &E,
     segment: &Segment<E>,
-    next: Offset,
+    entry: Option<(u32, Offset)>,
     bytes: usize,
     caching: Caching,
 ) {
-    let entry = segment.index.borrow().as_ref().and_then(|index| index.at_or_before(next));
     let (Some((pos, _)), Some(file)) = (entry, segment.open_file()) else { return };
     let range = u64::from(pos)..u64::from(pos).saturating_add(bytes as u64);
     let has_whole_batch = segment.indexed_span(range.start).is_none_or(|it| it <= bytes as u64);
@@ -297,15 +300,34 @@ impl<E: Env> Inner<E> {
         let first_bytes = self.bytes_to_read(segment, from, limit);
         let access = Access { first_bytes, is_alone: self.reads_alone(segment, from, limit) };
         let mut walk = self.enter(segment, from, access).await?;
+        self.read_during_checks(&walk, limit).await;
         let read = self.read_batches(&mut walk, from, limit, chunk).await;
         if walk.caching() == Caching::Keep {
             self.read_ahead(segment, walk.pos(), chunk.bytes);
         }
         if chunk.bytes > limit.bytes_max / 2 {
             let bytes = self.bytes_to_read(segment, chunk.next, limit);
-            begin_next_read(&self.env, segment, chunk.next, bytes, walk.caching());
+            let entry = segment.index.borrow().as_ref().and_then(|it| it.at_or_before(chunk.next));
+            begin_next_read(&self.env, segment, entry, bytes, walk.caching());
         }
         read
+    }
+
+    /// Begins the next read of a backlog before this one is checked, if its batches are short. Checking those takes as long
+    /// as reading them. The index tells within an interval where this read will end.
+    async fn read_during_checks(&self, walk: &BatchIterator<E>, limit: Limit) {
+        if walk.caching() == Caching::Keep || !OVERLAPPED_BYTES.contains(&limit.bytes_max) {
+            return;
+        }
+        let (segment, end) = (&walk.segment, walk.pos() + limit.bytes_max as u64);
+        let entry = segment.index.borrow().as_ref().and_then(|it| it.last_within(end, limit.bound));
+        let slack = 4 * u64::from(interval_at(self.interval(), end));
+        if entry.is_some_and(|(pos, _)| end - u64::from(pos) <= slack / 2) {
+            let bytes = limit.bytes_max + slack as usize;
+            begin_next_read(&self.env, segment, entry, bytes, walk.caching());
+            // The event loop submits it only between tasks.
+            self.env.sleep_until(self.env.now().after(Duration::from_micros(1))).await;
+        }
     }
 
     async fn read_batches(
