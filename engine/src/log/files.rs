@@ -38,6 +38,8 @@ pub(super) struct OpenFiles<E: Env> {
     next_claim: Cell<u64>,
     /// See [`Shared::limit_written_files`].
     claims_max: Cell<Option<usize>>,
+    /// See [`Shared::lend_to_readers`].
+    lent: Cell<usize>,
     /// The most files that are read and that are written, if they are fewer than the bounds say.
     pub share: Cell<Option<(usize, usize)>>,
     closing: Semaphore,
@@ -55,6 +57,7 @@ impl<E: Env> Default for OpenFiles<E> {
             next_claim,
             claims_max,
             flushes,
+            lent: Cell::new(0),
             share: Cell::new(None),
             closing: Semaphore::new(CLOSING_MAX),
         }
@@ -82,6 +85,12 @@ impl<E: Env> Shared<E> {
         self.close_surplus(env, 0);
     }
 
+    /// Lets readers keep so many further files open, while nothing else needs the descriptors. A lower number closes files at once.
+    pub fn lend_to_readers(&self, env: &E, count: usize) {
+        self.files.lent.set(count);
+        self.close_surplus(env, 0);
+    }
+
     fn written_files_max(&self) -> usize {
         let share = self.files.share.get().map_or(usize::MAX, |(_, written)| written);
         self.files.claims_max.get().unwrap_or(self.bounds.written_files_max).min(share)
@@ -93,7 +102,7 @@ impl<E: Env> Shared<E> {
             usize::MAX => 0,
             most => most.min(Rc::strong_count(&self.files.logs) - 1),
         };
-        own + of_writers.saturating_sub(self.files.claims.borrow().len())
+        own + self.files.lent.get() + of_writers.saturating_sub(self.files.claims.borrow().len())
     }
 
     /// Closes files of readers until `room` more fit. They are drawn by chance: an order by age would close each

@@ -121,7 +121,7 @@ fn logs_that_are_not_in_use_hold_no_descriptor() {
 }
 
 #[test]
-fn readers_borrow_the_descriptors_of_writers_and_give_them_back() {
+fn readers_borrow_the_descriptors_of_others_and_give_them_back() {
     const LOGS: i32 = 40;
     let sim = Sim::new(1);
     let node = sim.node();
@@ -147,6 +147,12 @@ fn readers_borrow_the_descriptors_of_writers_and_give_them_back() {
         look_up_all().await;
         node.disk().heal();
         shared.limit_written_files(&env, 6);
+        shared.lend_to_readers(&env, LOGS as usize);
+        look_up_all().await;
+        node.disk().fail(Fault::emfile(OpKind::Open));
+        look_up_all().await;
+        node.disk().heal();
+        shared.lend_to_readers(&env, 0);
         node.disk().set_open_files_max(LOGS as usize / 2);
         look_up_all().await;
     })

@@ -19,6 +19,7 @@ use futures_lite::future;
 
 use super::authentication::Authentication;
 use super::backlog::Backlog;
+use super::guard::leave_descriptors;
 use super::{Arrival, serve};
 use crate::api::context::Role;
 use crate::api::quotas::BURST;
@@ -173,6 +174,7 @@ impl<E: NetEnv> Acceptor<E> {
 
     /// Counts a client's connection, and starts its task. Its address may have got others while it waited.
     fn begin_client(&self, accepted: Accepted<E>) {
+        leave_descriptors(&self.shard);
         let from = accepted.0.peer().ip();
         if may_add(&self.shard, from) {
             self.begin(accepted, Role::Client, self.shard.options().pools.connect_client(from));

@@ -246,8 +246,9 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
     }
 }
 
-/// Logs that were created after the connections had taken their descriptors must share fewer open files.
-fn leave_descriptors<E: NetEnv>(shard: &Shard<E>) {
+/// Fits the logs' open files to the connections. Logs that were created after the connections had taken their descriptors must
+/// share fewer. Readers borrow half of those that connections do not use, so the other half covers a surge until the next call.
+pub(super) fn leave_descriptors<E: NetEnv>(shard: &Shard<E>) {
     let (options, dirs) = (shard.options(), shard.stores.dirs.all.len());
     let (all, held) = (options.sizing.descriptors(), options.pools.clients.held());
     let left =
@@ -255,7 +256,12 @@ fn leave_descriptors<E: NetEnv>(shard: &Shard<E>) {
             true => (all - all / 8).saturating_sub(held) / shard.routes.width() / dirs,
             false => usize::MAX,
         };
-    (0..dirs).for_each(|at| shard.stores.shared(at).limit_written_files(shard.env(), left));
+    let lent =
+        options.sizing.connections_max.saturating_sub(held) / 2 / shard.routes.width() / dirs;
+    for logs in (0..dirs).map(|at| shard.stores.shared(at)) {
+        logs.limit_written_files(shard.env(), left);
+        logs.lend_to_readers(shard.env(), lent);
+    }
 }
 
 /// Frees memory for waiting connections: closes stalled ones, the largest first, until half of the budget is free.
