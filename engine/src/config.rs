@@ -88,6 +88,8 @@ pub struct LogConfig {
     pub min_insync_replicas: u32,
     /// Only the newest record of each key is kept (`cleanup.policy` has `compact`).
     pub compacts: bool,
+    /// Compaction leaves the records without a key. A topic's removes them, as in Kafka.
+    pub keeps_keyless: bool,
     /// Old segments are deleted by age and size (`cleanup.policy` has `delete`).
     pub deletes: bool,
     /// How long a tombstone stays after the records that it deletes are gone, in ms.
@@ -501,6 +503,7 @@ pub fn effective(topic: &LogOverrides, broker: &LogOverrides, limits: &EngineLim
         timestamp_after_max_ms: positive("message.timestamp.after.max.ms"),
         min_insync_replicas: int("min.insync.replicas"),
         compacts: cleanup_policy.contains("compact"),
+        keeps_keyless: false,
         deletes: cleanup_policy.contains("delete"),
         delete_retention_ms: positive("delete.retention.ms"),
         min_compaction_lag_ms: positive("min.compaction.lag.ms"),

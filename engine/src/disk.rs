@@ -49,6 +49,8 @@ struct DiskState {
     failed: RefCell<Option<String>>,
     /// Raised to 1 by the first failure.
     failure: Watch,
+    /// Rises each time that a write which cannot be given up finds no room.
+    starved: Watch,
     /// Bytes that may be written before the next look at the free space.
     unchecked: Cell<u64>,
     /// When [`Disk::expire_look`] last did so, in milliseconds.
@@ -248,6 +250,16 @@ impl Disk {
         // This watch is never closed.
         let _ = self.0.failure.reach(1).await;
         self.failed().unwrap_or_default()
+    }
+
+    /// Waits until a write that cannot be given up finds no room. Such a write is tried again several times a second.
+    pub async fn starvation(&self) {
+        // This watch is never closed.
+        let _ = self.0.starved.reach(self.0.starved.value() + 1).await;
+    }
+
+    pub(crate) fn on_starved(&self) {
+        self.0.starved.raise(self.0.starved.value() + 1);
     }
 
     /// Declares it failed; only the first reason is kept.

@@ -143,7 +143,6 @@ pub trait File: 'static {
     fn read_at(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>>;
     /// The same for old records, which may wait for the device's writes. Calls `on_miss` before and after it goes to the
     /// device, with the position up to which the page cache had the bytes.
-    #[doc(hidden)]
     fn read_behind_writes(
         &self,
         pos: u64,
@@ -155,7 +154,6 @@ pub trait File: 'static {
     /// time than a second read of a fast device.
     fn prefers_direct_reads(&self) -> bool;
     /// Begins such a read now, if it would bypass the page cache and memory is at hand.
-    #[doc(hidden)]
     fn begin_direct_read(&self, range: Range<u64>, caching: Caching) -> Option<BegunRead>;
     /// [`File::read_at`] from the device, whatever the page cache has. Also after [`File::bypass_cache`], which spares the cache.
     fn read_uncached(&self, pos: u64, len: usize) -> impl Future<Output = io::Result<Slice>> {
@@ -192,7 +190,6 @@ pub trait File: 'static {
 }
 
 /// A read that goes on while nobody polls it.
-#[doc(hidden)]
 pub type BegunRead = std::pin::Pin<Box<dyn Future<Output = io::Result<Slice>>>>;
 
 /// Runs a read in a task of its own.

@@ -252,6 +252,11 @@ impl<E: Env> Journal<E> {
         self.wal(Kind::Synced).hurry();
     }
 
+    /// The data directory.
+    pub(crate) fn data_dir(&self) -> &Path {
+        &self.0.header.data
+    }
+
     /// The journal's name for the log in `dir`, if that is in the data directory.
     pub(crate) fn name_of(&self, dir: &Path) -> Option<Rc<str>> {
         Some(dir.strip_prefix(&self.0.header.data).ok()?.to_str()?.into())

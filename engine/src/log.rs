@@ -14,7 +14,8 @@
 //! device says no), `write_behind` (the same by way of the `cache`, with `writeback` and `segment_writer`),
 //! `routing` (the journal or the segment), `rounds` (flushes that share a commit),
 //! `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
-//! elsewhere), [`truncation`] (taking back the end), `cut_copy` (keeping that end), [`read`], [`time`] (lookups by timestamp),
+//! elsewhere), [`truncation`] (taking back the end), `cut_copy` (keeping that end), `exact_cut` (within a batch),
+//! [`read`], [`time`] (lookups by timestamp), `own_files` (small files beside the segments),
 //! [`transactions`], `cursor` and `walk` (checking stored batches), [`scrub`] and [`repair`] (finding and mending damage),
 //! `files` (which stay open), [`recovery`] (open after a crash),
 //! [`retention`], `checkpoints` (tiny facts that survive), `start_marker` (a new start without one),
@@ -67,12 +68,14 @@ mod checkpoints;
 mod cursor;
 mod cut_copy;
 mod damage;
+mod exact_cut;
 mod files;
 mod holes;
 mod index_file;
 mod journaled;
 mod observer;
 mod outline;
+mod own_files;
 mod permits;
 mod prefetch;
 mod prefix;
@@ -103,7 +106,6 @@ pub use replicated::ReplicateError;
 pub use span::Span;
 pub use time::Timed;
 pub use transactions::Aborted;
-#[doc(hidden)]
 pub use transfer::{DetachedLog, TransferMutant};
 pub use truncation::TruncateError;
 pub use write_behind::WriteBehind;
@@ -149,8 +151,6 @@ pub struct Bounds {
     /// Closed segments below 1 MiB from which on logs make few more. Each takes a block, an inode and 370 bytes of memory.
     pub small_segments_max: usize,
 }
-
-impl Bounds {}
 
 impl Default for Bounds {
     fn default() -> Bounds {

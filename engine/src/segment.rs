@@ -307,7 +307,6 @@ impl<E: Env> Segment<E> {
 }
 
 /// Path of the data file of the segment at `base`.
-#[doc(hidden)]
 pub fn log_path(dir: &Path, base: Offset) -> PathBuf {
     dir.join(format!("{:020}.log", base.value()))
 }
@@ -364,7 +363,6 @@ impl SwapFile {
 }
 
 /// The base offset in a file name, if it names a segment's data file.
-#[doc(hidden)]
 pub fn parse_log_name(name: &str) -> Option<Offset> {
     parse_offset(name.strip_suffix(".log")?)
 }

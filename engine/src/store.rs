@@ -12,6 +12,7 @@ use derive_where::derive_where;
 
 use crate::backlog::Backlog;
 use crate::cache::Cache;
+use crate::checkpoint::SLOTS;
 use crate::config::LogConfig;
 use crate::env::real::RealEnv;
 use crate::env::{Env, ErrorClass, Queue};
@@ -21,6 +22,7 @@ use crate::journal::{self, Journal, Outcome, Replayed};
 use crate::log::recovery::Expected;
 use crate::log::{Disk, Log, Shared, WritePath, Writeback};
 use crate::meter::Meter;
+use crate::segment::parse_log_name;
 use crate::wait::Semaphore;
 
 mod error;
@@ -31,10 +33,21 @@ pub use crate::meter::Routing;
 pub use crate::mutants::store::StoreMutant;
 pub use crate::usage::{Figure, Usage};
 pub use error::StoreError;
-#[doc(hidden)]
 pub use options::Share;
 pub use options::{IoMode, StoreOptions};
 pub use records::{OwnedRecord, StoreLog};
+
+/// An empty file in the directory of a named log, which says that the log has had a segment.
+pub const CREATED_FILE: &str = "log.created";
+/// The file in which the owner of a named log may store its settings.
+pub const SETTINGS_FILE: &str = "log.settings";
+
+/// Whether a file with this name shows that its directory is a log.
+pub fn is_log_file(name: &str) -> bool {
+    parse_log_name(name).is_some()
+        || SLOTS.contains(&name)
+        || [CREATED_FILE, SETTINGS_FILE].contains(&name)
+}
 
 /// How often a journal that has found no room tries again.
 const START_PAUSE: Duration = Duration::from_millis(250);
@@ -141,14 +154,18 @@ impl<E: Env> Store<E> {
         options: StoreOptions,
     ) -> Result<Store<E>, StoreError> {
         let store = Store::new(env, dir.as_ref(), options);
-        store.replay().await?;
-        if store.has_lost_records() {
-            store.acknowledge_loss().await?;
-            return Err(StoreError::Damaged { dir: store.0.dir.join(journal::DIR) });
+        store.finish_opening().await.map(|()| store)
+    }
+
+    /// Does the steps of [`Store::open_with`] that a [new](Store::new) store has not done yet.
+    pub async fn finish_opening(&self) -> Result<(), StoreError> {
+        self.replay().await?;
+        if self.has_lost_records() {
+            self.acknowledge_loss().await?;
+            return Err(StoreError::Damaged { dir: self.0.dir.join(journal::DIR) });
         }
-        store.start().await?;
-        store.sync_ancestors().await.map_err(store.failed("syncing the directories above"))?;
-        Ok(store)
+        self.start().await?;
+        self.sync_ancestors().await.map_err(self.failed("syncing the directories above"))
     }
 
     /// Makes the directory itself survive a power cut. This process may have created it, or one that was killed.
@@ -280,7 +297,6 @@ impl<E: Env> Store<E> {
     }
 
     /// Changes the limits of a store that has started.
-    #[doc(hidden)]
     pub fn set_share(&self, share: &Share) {
         let shared = self.shared();
         let Some(WritePath { journal, writeback, .. }) = shared.write_path() else { return };
@@ -314,11 +330,7 @@ impl<E: Env> Store<E> {
         name: &str,
         config: Option<Rc<LogConfig>>,
     ) -> Result<StoreLog<E>, StoreError> {
-        let Inner { env, dir, shared, logs, .. } = &*self.0;
-        let is_plain = matches!(Path::new(name).components().next(), Some(Component::Normal(it)) if it == name);
-        if !is_plain || name == journal::DIR {
-            return Err(StoreError::Name { name: name.to_owned() });
-        }
+        let logs = &self.0.logs;
         let _turn = self.0.turns.take().await;
         self.ensure_started()?;
         let known = logs.borrow().get(name).cloned();
@@ -331,13 +343,41 @@ impl<E: Env> Store<E> {
             // Its tasks must have ended. Opening reports a failed device.
             let _ = log.close().await;
         }
+        let log = self.open_unlisted(name, config, Expected::default()).await?;
+        logs.borrow_mut().insert(name.to_owned(), log.log().clone());
+        Ok(log)
+    }
+
+    /// The directory of the log with this name. Fails if no log can have the name.
+    pub fn dir_of(&self, name: &str) -> Result<PathBuf, StoreError> {
+        let is_plain = matches!(Path::new(name).components().next(), Some(Component::Normal(it)) if it == name);
+        if !is_plain || name == journal::DIR {
+            return Err(StoreError::Name { name: name.to_owned() });
+        }
+        Ok(self.0.dir.join(name))
+    }
+
+    /// Opens or creates a log that is not open, and that the caller is going to close. Several such calls may overlap.
+    pub async fn open_unlisted(
+        &self,
+        name: &str,
+        config: Rc<LogConfig>,
+        expected: Expected,
+    ) -> Result<StoreLog<E>, StoreError> {
+        let (Inner { env, shared, .. }, dir) = (&*self.0, self.dir_of(name)?);
+        self.ensure_started()?;
         let identity =
             TopicPartition { topic: TopicId::from_bytes([0; 16]), partition: PartitionIndex(0) };
-        let dir = dir.join(name);
-        let opened =
-            Log::open_verified(env, &dir, identity, config, shared, Expected::default()).await;
-        let (log, _) = opened.map_err(|source| StoreError::Open { dir, source })?;
-        logs.borrow_mut().insert(name.to_owned(), log.clone());
+        let (log, _) = match Log::open_verified(env, &dir, identity, config, shared, expected).await
+        {
+            Ok(opened) => opened,
+            Err(source) => return Err(StoreError::Open { dir, source }),
+        };
+        if let Err(source) = log.finish_exact_cut().await {
+            // The next opening tries again.
+            let _ = log.close().await;
+            return Err(StoreError::Open { dir, source });
+        }
         Ok(StoreLog::new(log))
     }
 

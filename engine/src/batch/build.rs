@@ -8,8 +8,8 @@ use zerocopy::IntoBytes;
 
 use super::compress::deflate;
 use super::{
-    Attributes, Batch, CRC_FROM, Codec, HEADER_BYTES, Header, LENGTH_OVERHEAD, MAGIC, Producer,
-    Sequence, TimestampType,
+    Attributes, Batch, CRC_FROM, Codec, HEADER_BYTES, Header, LENGTH_OVERHEAD, MAGIC, OwnedBatch,
+    Producer, Sequence, TimestampType,
 };
 use crate::crc::crc32c;
 use crate::time::Timestamp;
@@ -88,9 +88,8 @@ pub struct BatchBuilder {
     append_time: Option<Timestamp>,
     producer: Option<Producer>,
     bytes_max: usize,
-    records: Vec<u8>,
-    /// The record being added, which is written before its length.
-    body: Vec<u8>,
+    /// Room for the header, then the records. Empty until there is a record.
+    bytes: Vec<u8>,
     count: i32,
     base_timestamp: Timestamp,
     max_timestamp: Timestamp,
@@ -107,8 +106,7 @@ impl BatchBuilder {
             append_time: None,
             producer: None,
             bytes_max: bytes_max.min(i32::MAX as u32) as usize,
-            records: Vec::new(),
-            body: Vec::new(),
+            bytes: Vec::new(),
             count: 0,
             base_timestamp: Timestamp::NONE,
             max_timestamp: Timestamp::NONE,
@@ -171,32 +169,38 @@ impl BatchBuilder {
 
     /// Its size in bytes, before compression.
     pub fn size(&self) -> usize {
-        HEADER_BYTES + self.records.len()
+        self.bytes.len().max(HEADER_BYTES)
     }
 
     /// Adds a record if it fits. The caller must not pass timestamps before 1970.
     pub fn push(&mut self, record: &NewRecord<'_>) -> Result<(), BatchFull> {
         assert!(record.timestamp >= Timestamp::NONE, "{:?} is no timestamp", record.timestamp);
         let base = if self.count == 0 { record.timestamp } else { self.base_timestamp };
-        let body = &mut self.body;
-        body.clear();
-        body.push(0);
-        put_varlong(body, record.timestamp.0 - base.0);
-        put_varlong(body, self.count.into());
-        put_nullable(body, record.key);
-        put_nullable(body, record.value);
-        put_varlong(body, record.headers.len() as i64);
-        for (key, value) in record.headers {
-            put_nullable(body, Some(key.as_bytes()));
-            put_nullable(body, *value);
-        }
-        let before = self.records.len();
-        put_varlong(&mut self.records, body.len() as i64);
-        self.records.extend_from_slice(body);
-        if self.size() > self.bytes_max {
-            self.records.truncate(before);
+        let NewRecord { key, value, headers, .. } = *record;
+        let numbers = [record.timestamp.0 - base.0, self.count.into(), headers.len() as i64];
+        let header_fields =
+            || headers.iter().flat_map(|(key, value)| [Some(key.as_bytes()), *value]);
+        let fields = [key, value].into_iter().chain(header_fields());
+        let len = 1
+            + numbers.map(varlong_len).iter().sum::<usize>()
+            + fields.map(nullable_len).sum::<usize>();
+        let (before, size) = (self.size(), self.size() + varlong_len(len as i64) + len);
+        if size > self.bytes_max {
             return Err(BatchFull);
         }
+        let out = &mut self.bytes;
+        out.reserve(size - out.len());
+        out.resize(before, 0);
+        let [timestamp_delta, offset_delta, header_count] = numbers;
+        put_varlong(out, len as i64);
+        out.push(0);
+        put_varlong(out, timestamp_delta);
+        put_varlong(out, offset_delta);
+        put_nullable(out, key);
+        put_nullable(out, value);
+        put_varlong(out, header_count);
+        header_fields().for_each(|field| put_nullable(out, field));
+        debug_assert_eq!(out.len(), size, "the record has the length that it states");
         self.count += 1;
         self.base_timestamp = base;
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
@@ -207,7 +211,25 @@ impl BatchBuilder {
     /// does.
     pub fn build(&self) -> io::Result<Vec<u8>> {
         let mut batch = vec![0; HEADER_BYTES];
-        deflate(self.codec, &self.records, &mut batch)?;
+        deflate(self.codec, self.bytes.get(HEADER_BYTES..).unwrap_or_default(), &mut batch)?;
+        self.seal(batch)
+    }
+
+    /// The finished batch as a log takes it; `None` without a record. An uncompressed one is neither copied nor checked again.
+    pub fn finish(mut self) -> io::Result<Option<OwnedBatch<Vec<u8>>>> {
+        let batch = match self.codec {
+            _ if self.count == 0 => return Ok(None),
+            Codec::None => {
+                let bytes = std::mem::take(&mut self.bytes);
+                self.seal(bytes)?
+            }
+            _ => self.build()?,
+        };
+        Ok(Some(OwnedBatch::built(batch)))
+    }
+
+    /// Writes the header in front of the records.
+    fn seal(&self, mut batch: Vec<u8>) -> io::Result<Vec<u8>> {
         let length = i32::try_from(batch.len() - LENGTH_OVERHEAD)
             .map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;
         let mut header = self.header(length);
@@ -250,8 +272,20 @@ impl BatchBuilder {
     }
 }
 
+fn zigzag(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)) as u64
+}
+
+fn varlong_len(value: i64) -> usize {
+    (zigzag(value) | 1).ilog2() as usize / 7 + 1
+}
+
+fn nullable_len(bytes: Option<&[u8]>) -> usize {
+    bytes.map_or(varlong_len(-1), |bytes| varlong_len(bytes.len() as i64) + bytes.len())
+}
+
 pub(super) fn put_varlong(out: &mut Vec<u8>, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)) as u64;
+    let mut rest = zigzag(value);
     while rest > 0x7f {
         out.push(rest as u8 | 0x80);
         rest >>= 7;

@@ -19,7 +19,6 @@ use super::{
     Batch, Codec, Compression, Header, Producer, ShapeError, Stamp, TimestampType, stamp,
     stamp_times,
 };
-use crate::env::Slice;
 use crate::time::Timestamp;
 
 /// Most bytes of decompressed records that a shard scans in one turn: 4 ms at gzip's 130 MB/s. A
@@ -241,11 +240,6 @@ pub struct Checked<'a> {
 }
 
 impl<'a> Checked<'a> {
-    /// Has no effect: a log copies each batch into its cache, whichever buffer it lies in.
-    pub fn within(self, _buffer: &'a Slice) -> Checked<'a> {
-        self
-    }
-
     /// Maximal timestamp that the stored batch will have (the header's may have been wrong).
     pub fn max_timestamp(&self) -> Timestamp {
         match self.times {
@@ -321,6 +315,11 @@ pub struct OwnedBatch<B> {
 }
 
 impl<B: Deref<Target = [u8]>> OwnedBatch<B> {
+    /// Takes the bytes of a [`BatchBuilder`](super::BatchBuilder), which need no check.
+    pub(super) fn built(sent: B) -> OwnedBatch<B> {
+        OwnedBatch { sent, anew: None, times: None }
+    }
+
     /// Does what [`check_within`] does.
     pub fn check(
         sent: B,

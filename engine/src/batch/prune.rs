@@ -131,6 +131,12 @@ impl Batch<'_> {
 }
 
 impl Batch<'_> {
+    /// The same batch without compression.
+    pub fn decompressed(&self) -> Result<Vec<u8>, RecordFault> {
+        let mut plain = Vec::new();
+        self.write_as(Codec::None.into(), STORED_BYTES_MAX, usize::MAX, &mut plain).map(|()| plain)
+    }
+
     /// Writes the batch with this compression. Fails if the records decompress to more than
     /// `decompressed_bytes_max`. Stops if the new batch grows longer than `batch_bytes_max`.
     pub(super) fn write_as(

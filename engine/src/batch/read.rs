@@ -34,6 +34,18 @@ pub struct RecordHeaders<'a> {
     left: u32,
 }
 
+impl<'a> RecordHeaders<'a> {
+    /// The bytes and the number of the remaining headers.
+    pub fn into_parts(self) -> (&'a [u8], u32) {
+        (self.bytes, self.left)
+    }
+
+    /// The headers that [`RecordHeaders::into_parts`] has taken apart. With any other bytes the iterator panics.
+    pub fn from_parts(bytes: &'a [u8], count: u32) -> RecordHeaders<'a> {
+        RecordHeaders { bytes, left: count }
+    }
+}
+
 impl<'a> Iterator for RecordHeaders<'a> {
     type Item = (&'a [u8], Option<&'a [u8]>);
 

@@ -61,6 +61,8 @@ pub(crate) struct Filter {
     epoch: Option<(LeaderEpoch, Offset)>,
     /// No marker is removed, or gets a horizon.
     keeps_markers: bool,
+    /// Records without a key stay.
+    keeps_keyless: bool,
     /// For a mutant: tombstones are removed without waiting.
     hasty: bool,
     /// For a mutant: transactional records are overlooked.
@@ -91,6 +93,7 @@ impl Filter {
             in_transaction,
             epoch: None,
             keeps_markers: false,
+            keeps_keyless: false,
             hasty: false,
             blind: false,
         }
@@ -110,6 +113,11 @@ impl Filter {
     /// those may still have a transaction's tombstones.
     pub(crate) fn keeping_markers(self, keeps_markers: bool) -> Filter {
         Filter { keeps_markers, ..self }
+    }
+
+    /// Leaves the records without a key, which Kafka removes.
+    pub(crate) fn keeping_keyless(self, keeps_keyless: bool) -> Filter {
+        Filter { keeps_keyless, ..self }
     }
 
     /// Goes on after segments that stay as they are. They may have the records of later tombstones and
@@ -159,7 +167,9 @@ impl Filter {
             return Ok(without(stays));
         }
         let (map, control) = (&self.map, batch.attributes().is_control());
-        let keep = |record: &Record<'_>| control || stays_in(map, record, due);
+        let keep = |record: &Record<'_>| {
+            control || self.keeps_keyless && record.key.is_none() || stays_in(map, record, due)
+        };
         // A tombstone beyond the map has removed nothing yet, so its time must not begin to run.
         let horizon = self.horizon.filter(|_| batch.last_offset() < map.known_to());
         match batch.prune(scratch, horizon, ended, keep)? {

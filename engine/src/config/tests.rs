@@ -62,6 +62,7 @@ fn the_defaults_are_kafkas_but_for_syncing() {
         min_dirty_ppm: 500_000,
         reserve_percent: 0,
         holds_decisions: false,
+        keeps_keyless: false,
         owner: 0,
         producers_max: 1_000_000,
         producer_expiration_ms: 86_400_000,

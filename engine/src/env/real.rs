@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
 use nix::libc;
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::sys::statvfs::{Statvfs, fstatvfs, statvfs};
 
 use super::activity::{Activity, Tracked};
@@ -26,6 +27,7 @@ mod direct;
 mod epoll;
 mod file;
 mod line;
+mod lock;
 mod paced;
 pub mod permissions;
 mod pools;
@@ -42,6 +44,7 @@ pub mod uring;
 use device::{Device, Mount};
 pub use file::{DEVICES, Devices, RealFile};
 use line::RunQueue;
+pub use lock::{DataLock, LOCK_FILE, LockError};
 pub use ring::{Posted, Ring};
 use threads::Startup;
 pub use threads::{ShardOptions, Shards, StartError, run, start_shards};
@@ -147,14 +150,12 @@ impl RealEnv {
     }
 
     /// Whether one of the log directories has synced just now, for any shard. Long work then has to give way.
-    #[doc(hidden)]
     pub fn is_syncing(&self) -> bool {
         let now = self.now();
         self.0.volumes.borrow().iter().any(|(_, device)| device.pacer(now).is_some())
     }
 
     /// While they do, waits until the loop has looked at sockets and timers. For the steps of a long send.
-    #[doc(hidden)]
     pub async fn yield_to_syncs(&self) {
         if self.is_syncing() {
             Box::pin(line::look(self, false)).await;
@@ -390,6 +391,15 @@ impl Env for RealEnv {
             None => self.on_path(path, |path| Ok(space_of(&statvfs(&path)?))).await,
         }
     }
+}
+
+/// Raises a soft limit of the process to the hard one, and returns the resulting limit.
+pub fn raise_limit(resource: Resource) -> u64 {
+    let Ok((soft, hard)) = getrlimit(resource) else { return RLIM_INFINITY };
+    if soft < hard && setrlimit(resource, hard, hard).is_err() {
+        return soft;
+    }
+    hard
 }
 
 /// The major and minor version of Linux; zeros if they cannot be read.

@@ -165,16 +165,25 @@ impl<E: Env> Log<E> {
     /// Whether a coordinator's log has enough dirty bytes for a round, and more than two segments or than the free space allows.
     /// The active segment counts too. [`Log::roll_if_overgrown`] and [`Log::compact`] end that.
     pub fn is_overgrown(&self) -> bool {
+        self.is_dirtier_than(self.dirty_bytes_max())
+    }
+
+    /// The dirty bytes beyond which a coordinator's log is overgrown.
+    fn dirty_bytes_max(&self) -> u64 {
+        let allowed = self.free_bytes().map_or(u64::MAX, |free| free / DIRTY_PART_MAX);
+        allowed.min(self.config().segment_bytes.saturating_mul(2)).max(DIRTY_BYTES_MIN)
+    }
+
+    /// Whether it has more dirty bytes than these, and enough for a round. The active segment counts too.
+    fn is_dirtier_than(&self, bytes_max: u64) -> bool {
         let (state, from) = (self.0.state.borrow(), self.cleaned());
         let (all, config) = (&state.segments, &state.config);
         let clean = all.iter().skip(1).take_while(|next| next.base <= from).count();
         let bytes = |range| all.range(range).map(|it| it.size.get()).sum();
         let (clean_bytes, dirty_bytes) = (bytes(0..clean), bytes(clean..all.len()));
-        let allowed = self.free_bytes().map_or(u64::MAX, |free| free / DIRTY_PART_MAX);
         config.compacts
             && config.min_compaction_lag_ms == 0
-            && dirty_bytes
-                > allowed.min(config.segment_bytes.saturating_mul(2)).max(DIRTY_BYTES_MIN)
+            && dirty_bytes > bytes_max
             && Survey { from, to: state.end(), clean_bytes, dirty_bytes, overdue: false }
                 .is_worth_it(config)
     }
@@ -182,10 +191,16 @@ impl<E: Env> Log<E> {
     /// Ends the active segment of such a log, so that a round can reach it. Kafka waits until the segment is full,
     /// which on a full disk is never. Does nothing while `bound` keeps a round from the segments before.
     pub fn roll_if_overgrown(&self, bound: Offset) {
+        self.roll_if_dirtier_than(self.dirty_bytes_max(), bound);
+    }
+
+    /// Ends the active segment if a round would then be worth it, and would find more than `bytes_max` dirty.
+    /// Does nothing while `bound` keeps a round from the segments before.
+    pub fn roll_if_dirtier_than(&self, bytes_max: u64, bound: Offset) {
         let state = self.0.state.borrow();
         let is_next = state.active().base <= bound && !state.progress.has_rolled();
         drop(state);
-        if is_next && self.is_overgrown() {
+        if is_next && self.is_dirtier_than(bytes_max) {
             self.0.roll_if_quiet(self.end());
         }
     }
@@ -386,6 +401,7 @@ impl<E: Env> Round<'_, E> {
         let retention = self.config.delete_retention_ms;
         let producers = self.producers(map.known_to(), &written, &aborts);
         let mut filter = Filter::new(&map, &aborts, self.log.env.wall(), retention, producers)
+            .keeping_keyless(self.config.keeps_keyless)
             .expiring_by(self.now)
             .holding(self.tombstones_held)
             .keeping_markers(dirty.dirty_bytes == 0)

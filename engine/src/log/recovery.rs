@@ -212,9 +212,10 @@ impl<E: Env> Log<E> {
         if is_new && exists && !slots.facts.as_ref().is_some_and(|facts| facts.cut) {
             return Err(OpenError::Gone { dir: dir.to_owned() });
         }
-        if let Some(data) = dir.ancestors().nth(2).filter(|_| entries.is_empty()) {
+        if entries.is_empty() {
             // A few empty logs fit on a full disk. The coordinators' part of the reserve stays.
-            shared.disk.ensure_room_for_files(env, data, config.reserve_percent / 4 * 3).await?;
+            let percent = config.reserve_percent / 4 * 3;
+            shared.disk.ensure_room_for_files(env, journal.data_dir(), percent).await?;
         }
         if checkpoint.is_none() {
             env.create_dir(dir).await?;

@@ -63,6 +63,7 @@ impl<E: Env> Inner<E> {
             ErrorClass::Descriptors => AppendError::NoDescriptor,
             ErrorClass::Full if self.state.borrow().status.is_at_work() => {
                 self.shared.disk.look_again();
+                self.shared.disk.on_starved();
                 self.waits_for_room.raise(self.waits_for_room.value() + 1);
                 AppendError::NoSpace
             }

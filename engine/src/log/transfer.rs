@@ -26,7 +26,6 @@ use crate::segment::detached::DetachedSegment;
 use crate::wait::Watch;
 
 /// Bugs on purpose in the move of a partition between shards, which the simulation has to catch.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferMutant {
     /// The old shard's journal keeps the entries of a log that has left.
@@ -38,7 +37,6 @@ pub enum TransferMutant {
 }
 
 /// A log between two stores.
-#[doc(hidden)]
 pub struct DetachedLog {
     dir: PathBuf,
     identity: TopicPartition,
@@ -56,7 +54,6 @@ pub struct DetachedLog {
     counters: Counters,
 }
 
-#[doc(hidden)]
 impl<E: Env> Log<E> {
     /// Whether it is sound, and has no work that may take long.
     pub fn may_detach(&self) -> bool {

@@ -49,6 +49,12 @@ pub enum TruncateError {
         /// Where the log starts.
         start: Offset,
     },
+    /// Compaction has removed records in favour of those that would go.
+    #[error("offset {asked} lies in the compacted part of the log")]
+    Compacted {
+        /// The offset asked for.
+        asked: Offset,
+    },
     /// The log is closed, retired or failed.
     #[error("the log has ended")]
     Ended,
@@ -73,7 +79,7 @@ struct Cut<E: Env> {
 
 /// The fate of the batches that a truncation removes.
 #[derive(Clone, Copy)]
-enum Removed {
+pub(super) enum Removed {
     Deleted,
     Kept,
 }
@@ -121,7 +127,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Takes the claim, then works in a task that finishes even if the caller stops waiting.
-    async fn work<T: 'static>(
+    pub(super) async fn work<T: 'static>(
         &self,
         work: impl AsyncFnOnce(&Inner<E>) -> Result<T, TruncateError> + 'static,
     ) -> Result<T, TruncateError> {
@@ -180,7 +186,11 @@ impl<E: Env> Inner<E> {
         forgotten.inspect_err(|error| self.fail("writing the journal of", error))
     }
 
-    async fn truncate_to(&self, offset: Offset, removed: Removed) -> Result<Offset, TruncateError> {
+    pub(super) async fn truncate_to(
+        &self,
+        offset: Offset,
+        removed: Removed,
+    ) -> Result<Offset, TruncateError> {
         self.come_to_rest().await?;
         let turn = self.checkpoint_turns.take().await;
         self.state.borrow().ensure_at_work()?;

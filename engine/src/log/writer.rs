@@ -294,6 +294,7 @@ impl<E: Env> Inner<E> {
                 done => return done,
             }
             self.env.sleep_until(self.env.now().after(FULL_PAUSE)).await;
+            self.shared.disk.on_starved();
             self.waits_for_room.raise(self.waits_for_room.value() + 1);
             self.ensure_works()?;
         }

@@ -44,6 +44,10 @@ pub enum StoreMutant {
     KeepStartMarker,
     /// A flush of the volume counts for writes that came after it had begun.
     JoinBegunFlush,
+    /// A truncation within a batch gives up its copy of that batch before the kept records are durable again.
+    DropCutBatchEarly,
+    /// A truncation within a batch returns before the removal of its copy of that batch is durable.
+    ReviveCutBatch,
 }
 
 impl StoreMutant {

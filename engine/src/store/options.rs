@@ -51,19 +51,21 @@ pub struct StoreOptions {
     /// How it chooses between its journal and its segments.
     pub routing: Routing,
     /// Its first share, if that [changes](super::Store::set_share). The other options are then the most that it gets.
-    #[doc(hidden)]
     pub share: Option<Share>,
 }
 
 /// The limits of a store while some of its directory's stores divide them.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
     /// The number of those stores.
     pub stores: usize,
+    /// Takes the place of [`StoreOptions::cache_bytes`].
     pub cache_bytes: usize,
+    /// Takes the place of [`Limits::waiting_bytes_max`].
     pub waiting_bytes_max: usize,
+    /// Lowers [`Bounds::old_files_max`].
     pub old_files_max: usize,
+    /// Lowers [`Bounds::written_files_max`].
     pub written_files_max: usize,
     /// It has no log, so it keeps no memory and no part of a journal.
     pub is_parked: bool,

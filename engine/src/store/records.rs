@@ -70,10 +70,20 @@ impl<E: Env> StoreLog<E> {
     pub async fn append_batch(&self, batch: &Checked<'_>) -> Result<Appended, StoreError> {
         // A caller that only appends must let the writes run.
         self.0.0.env.maybe_yield().await;
+        self.room().await;
+        self.append_now(batch)
+    }
+
+    /// Waits while the device is behind, or other logs hold all descriptors.
+    pub async fn room(&self) {
         if let Some(journal) = self.0.congested_journal() {
             journal.room().await;
         }
         self.0.claim_file().await;
+    }
+
+    /// Appends a batch without waiting for [`StoreLog::room`].
+    pub fn append_now(&self, batch: &Checked<'_>) -> Result<Appended, StoreError> {
         let epoch = self.0.with_epochs(|all| all.latest()).map_or(LeaderEpoch(0), |it| it.epoch);
         self.0.append(batch, epoch).map_err(|error| self.failure().unwrap_or(error.into()))
     }

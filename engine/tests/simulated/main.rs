@@ -5,6 +5,7 @@ mod crowds;
 mod cut_copies;
 mod damage;
 mod descriptors;
+mod exact_cuts;
 mod kafka_bytes;
 mod lookups;
 mod model;

@@ -40,7 +40,7 @@ pub fn append(log: &Log<SimEnv>, bytes: usize) -> Result<Slice, AppendError> {
     let mut builder = BatchBuilder::new(1 << 20);
     builder.push(&NewRecord { value: Some(&vec![7; bytes]), ..NewRecord::default() }).unwrap();
     let buffer = Slice::from(builder.build().unwrap().to_vec());
-    log.append(&check_trusted(&buffer).unwrap().within(&buffer), LeaderEpoch(0))?;
+    log.append(&check_trusted(&buffer).unwrap(), LeaderEpoch(0))?;
     Ok(buffer)
 }
 

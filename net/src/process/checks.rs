@@ -7,11 +7,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use engine::env::real::Runtime;
+use engine::env::real::{LockError, Runtime, raise_limit};
 use engine::ids::BrokerId;
 use nix::errno::Errno;
 use nix::libc;
-use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
+use nix::sys::resource::Resource;
 use nix::sys::utsname::uname;
 
 mod data_dir;
@@ -23,8 +23,9 @@ mod reserve;
 mod sealed;
 mod session;
 
-pub use data_dir::{DataLock, Identity, is_written_by_kafka};
+pub use data_dir::{Identity, is_written_by_kafka};
 pub(crate) use directories::Directories;
+pub use engine::env::real::DataLock;
 pub(crate) use log_dirs::newest;
 pub use metadata_dir::metadata_holder;
 pub use reserve::Reserve;
@@ -271,10 +272,19 @@ pub fn machine(shards: usize, runtime: Runtime) -> Result<Vec<Note>, Failed> {
     let mut notes = Vec::new();
     if runtime == Runtime::Uring {
         uring(setup_error(), &disabled_level())?;
-        notes.extend(memlock(raise(Resource::RLIMIT_MEMLOCK), shards, exempt())?);
+        notes.extend(memlock(raise_limit(Resource::RLIMIT_MEMLOCK), shards, exempt())?);
     }
-    notes.extend(open_files(raise(Resource::RLIMIT_NOFILE)));
+    notes.extend(open_files(raise_limit(Resource::RLIMIT_NOFILE)));
     Ok(notes)
+}
+
+impl From<LockError> for Failed {
+    fn from(error: LockError) -> Failed {
+        match error {
+            LockError::Held { dir, process } => Failed::DataLocked { dir, process },
+            LockError::Io { dir, source } => Failed::DataDir { dir, source },
+        }
+    }
 }
 
 /// The sentence for an error of binding `address`.
@@ -324,15 +334,6 @@ fn uring(said: Errno, disabled: &str) -> Result<(), Failed> {
     }
 }
 
-/// Raises the soft limit to the hard one and returns the resulting limit.
-fn raise(resource: Resource) -> u64 {
-    let Ok((soft, hard)) = getrlimit(resource) else { return RLIM_INFINITY };
-    if soft < hard && setrlimit(resource, hard, hard).is_err() {
-        return soft;
-    }
-    hard
-}
-
 /// Whether this process may lock memory without limit (CAP_IPC_LOCK, which root mostly has).
 fn exempt() -> bool {
     const CAP_IPC_LOCK: u32 = 14;
@@ -359,6 +360,8 @@ fn open_files(limit: u64) -> Option<Note> {
 
 #[cfg(test)]
 mod tests {
+    use nix::sys::resource::{RLIM_INFINITY, getrlimit};
+
     use super::*;
 
     #[test]

@@ -1,87 +1,19 @@
-//! Ownership of the data directory: a lock for the life of the process, and an identity for the
-//! life of the data.
+//! The identity of a data directory, which lasts as long as its data.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek};
-use std::os::unix::fs::FileExt;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use engine::env::ErrorClass;
-use engine::env::real::permissions;
+use engine::env::real::DataLock;
 use engine::ids::BrokerId;
-use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
 
 use super::{Failed, sealed};
 
-/// Locked while a node runs; holds its process number.
-const LOCK_FILE: &str = ".lock";
-
-/// Kafka's name for the same thing.
+/// Kafka's name for the file with a directory's identity.
 const IDENTITY_FILE: &str = "meta.properties";
 
 /// An identity file is a few lines; anything longer is something else.
 const IDENTITY_BYTES_MAX: u64 = 4_096;
-
-/// The lock on a data directory. The kernel releases it however the process ends.
-#[derive(Debug)]
-pub struct DataLock {
-    _file: Flock<File>,
-}
-
-impl DataLock {
-    /// Locks the directory, and creates it if necessary.
-    pub fn take(dir: &Path) -> Result<DataLock, Failed> {
-        let failed = |source| Failed::DataDir { dir: dir.to_owned(), source };
-        permissions::create_dir(dir).map_err(failed)?;
-        let path = dir.join(LOCK_FILE);
-        let file =
-            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
-        let mut file = file.map_err(failed)?;
-        let patient_until = Instant::now() + ENDING_MAX;
-        loop {
-            match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-                Ok(file) => {
-                    // In place, because the device may be full. The number is a courtesy.
-                    let process = format!("{}\n", std::process::id());
-                    let noted = file.write_all_at(process.as_bytes(), 0);
-                    match noted.and_then(|()| file.set_len(process.len() as u64)) {
-                        Err(error) if ErrorClass::of(&error) != ErrorClass::Full => {
-                            return Err(failed(error));
-                        }
-                        _ => return Ok(DataLock { _file: file }),
-                    }
-                }
-                Err((mut held, Errno::EWOULDBLOCK)) => {
-                    let mut holder = String::new();
-                    held.rewind().map_err(failed)?;
-                    let _ = (&mut held).take(20).read_to_string(&mut holder);
-                    let process = holder.trim().parse().ok();
-                    if !process.is_some_and(is_ending) || Instant::now() > patient_until {
-                        return Err(Failed::DataLocked { dir: dir.to_owned(), process });
-                    }
-                    file = held;
-                    std::thread::sleep(ENDING_PAUSE);
-                }
-                Err((_, errno)) => return Err(failed(errno.into())),
-            }
-        }
-    }
-}
-
-/// How long a process that was killed may take to let go of its files: the kernel takes its rings
-/// and memory down first, which can last for seconds on a busy machine.
-const ENDING_MAX: Duration = Duration::from_secs(10);
-const ENDING_PAUSE: Duration = Duration::from_millis(20);
-
-/// Whether a process has ended but for its last threads, which still hold its files.
-fn is_ending(process: u32) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-    // The name, which comes before the state, is in parentheses and may hold anything.
-    let state = stat.rsplit(')').next().and_then(|rest| rest.trim_start().chars().next());
-    state.is_none_or(|state| matches!(state, 'Z' | 'X'))
-}
 
 /// The line of an identity that no cluster has confirmed.
 const NOT_JOINED: &str = "joined=no\n";
@@ -202,6 +134,8 @@ fn write(dir: &Path, identity: &Identity, is_kept: bool) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn check(dir: &Path, cluster: Option<&str>, node: i32) -> Result<Identity, Failed> {
@@ -210,45 +144,11 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_has_one_owner_at_a_time() {
-        let place = tempfile::tempdir().unwrap();
-        let dir = place.path().join("made/by/the/lock");
-        let lock = DataLock::take(&dir).unwrap();
-        let Err(Failed::DataLocked { process, .. }) = DataLock::take(&dir) else {
-            panic!("it is locked")
-        };
-        assert_eq!(process, Some(std::process::id()));
-        drop(lock);
-        DataLock::take(&dir).unwrap();
-    }
-
-    #[test]
-    fn a_process_that_is_ending_is_waited_for() {
-        let place = tempfile::tempdir().unwrap();
-        let lock = DataLock::take(place.path()).unwrap();
-        let mut ended = std::process::Command::new("true").spawn().unwrap();
-        // The child has ended and is not reaped: a zombie.
-        while !is_ending(ended.id()) {
-            std::thread::sleep(ENDING_PAUSE);
-        }
-        fs::write(place.path().join(LOCK_FILE), ended.id().to_string()).unwrap();
-        let until = Instant::now() + 5 * ENDING_PAUSE;
-        let holds = std::thread::spawn(move || {
-            std::thread::sleep(5 * ENDING_PAUSE);
-            drop(lock);
-        });
-        DataLock::take(place.path()).unwrap();
-        assert!(Instant::now() >= until && !is_ending(std::process::id()));
-        holds.join().unwrap();
-        ended.wait().unwrap();
-    }
-
-    #[test]
     fn a_directory_that_cannot_be_is_named() {
         let place = tempfile::tempdir().unwrap();
         let file = place.path().join("file");
         fs::write(&file, b"").unwrap();
-        let error = DataLock::take(&file.join("dir")).unwrap_err();
+        let error = Failed::from(DataLock::take(&file.join("dir")).unwrap_err());
         assert!(matches!(error, Failed::DataDir { .. }));
         assert!(error.to_string().contains("file/dir"), "{error}");
     }
