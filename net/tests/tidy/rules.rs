@@ -275,6 +275,10 @@ pub const RULES: &[Rule] = &[
                 "coordinator/src/quorum/runtime.rs",
                 // The admin listener runs beside the shards, on a runtime of its own.
                 "operate/src/http/server.rs",
+                // Programs that use the library bring their own runtime.
+                "ringbolt/examples/",
+                "ringbolt/tests/",
+                "perf/peers/",
             ];
             !environment.iter().any(|prefix| path.starts_with(prefix)) && path != "net/src/main.rs"
         },
