@@ -1,4 +1,4 @@
-//! `ringbolt log`: lists, verifies and dumps the files of a stopped broker. It only reads.
+//! `ringbolt log`: lists, verifies and dumps the files of a stopped broker, or of the library's engine. It only reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -38,10 +38,10 @@ enum Verb {
 
 #[derive(clap::Args, Debug)]
 struct Selection {
-    /// One broker's log.dirs, or directories of topics or partitions, or segment files
+    /// One broker's log.dirs, an engine's directory, directories of topics or partitions, or segment files
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
-    /// Only this topic, by name or id
+    /// Only this topic, by name or id, or this log of an engine
     #[arg(short, long, allow_hyphen_values = true)]
     topic: Option<String>,
     /// Only these partitions
@@ -54,6 +54,8 @@ struct Logs {
     replicas: Vec<Replica>,
     names: BTreeMap<TopicId, String>,
     shutdown: Shutdown,
+    /// All of them belong to the library's engine.
+    is_of_engine: bool,
 }
 
 impl Line {
@@ -81,6 +83,8 @@ impl Selection {
             replicas: Vec::new(),
             names: log_dirs.iter().flat_map(|dir| names::stored(dir)).collect(),
             shutdown: shutdown.unwrap_or(Shutdown::Unknown),
+            is_of_engine: !log_dirs.is_empty()
+                && log_dirs.iter().all(|dir| directory::is_of_engine(dir)),
         };
         if replicas.iter().any(|it| it.topic_id.is_some() && logs.topic(it).is_none()) {
             logs.ask_for_names(connection);
@@ -96,15 +100,24 @@ impl Selection {
         if replicas.is_empty() && (self.topic.is_some() || !self.partition.is_empty()) {
             return Err("no such topic or partition is stored here; see `ringbolt log list`".into());
         }
-        replicas.sort_by_key(|it| (logs.topic(it), it.topic_id, it.partition));
-        caveat(logs.shutdown).into_iter().for_each(note);
+        let order = |it: &Replica| (logs.topic(it).cloned(), it.topic_id, it.partition);
+        replicas.sort_by_cached_key(order);
+        caveat(logs.shutdown, logs.is_of_engine).into_iter().for_each(note);
         Ok(Logs { replicas, ..logs })
     }
 }
 
-fn caveat(shutdown: Shutdown) -> Option<&'static str> {
+fn caveat(shutdown: Shutdown, is_of_engine: bool) -> Option<&'static str> {
     Some(match shutdown {
         Shutdown::Clean => return None,
+        Shutdown::Running if is_of_engine => {
+            "A program has this directory open: files change while they are read, and the newest records may be \
+             only in its journal. Stop it for a reliable result."
+        }
+        Shutdown::Unclean if is_of_engine => {
+            "The engine was not closed. A log may lack its newest records, which only the journal has. \
+             That is no damage: the next opening restores them."
+        }
         Shutdown::Running => {
             "The broker is running: files change while they are read, and the newest batches may be \
              only in its journals. Stop it for a reliable result."
@@ -138,15 +151,15 @@ impl Logs {
         }
     }
 
-    fn topic(&self, replica: &Replica) -> Option<&String> {
-        self.names.get(&replica.topic_id?)
+    fn topic<'a>(&'a self, replica: &'a Replica) -> Option<&'a String> {
+        replica.name.as_ref().or_else(|| self.names.get(&replica.topic_id?))
     }
 
-    /// `topic-0`, or the directory.
+    /// `topic-0`, a log's name, or the directory.
     fn label(&self, replica: &Replica) -> String {
         match self.topic(replica).zip(replica.partition) {
             Some((topic, partition)) => format!("{topic}-{partition}"),
-            None => replica.dir.display().to_string(),
+            None => replica.name.clone().unwrap_or_else(|| replica.dir.display().to_string()),
         }
     }
 
@@ -167,7 +180,8 @@ impl Logs {
     }
 
     fn total(&self) -> String {
-        format!("{}, {}", plural(self.replicas.len(), "replica"), units::bytes(self.bytes()))
+        let noun = if self.is_of_engine { "log" } else { "replica" };
+        format!("{}, {}", plural(self.replicas.len(), noun), units::bytes(self.bytes()))
     }
 
     fn list(&self, connection: &Connection) -> Outcome {
@@ -233,7 +247,11 @@ impl Logs {
         });
         let verdict = match damaged {
             0 if lines.is_empty() => "no damage.".into(),
+            0 if self.is_of_engine => {
+                "no damage so far. Open the engine and its logs, close it, and verify again.".into()
+            }
             0 => "no damage so far. Start the broker, stop it cleanly, and verify again.".into(),
+            _ if self.is_of_engine => format!("{damaged} damaged."),
             _ => format!("{damaged} damaged. See `ringbolt help incidents`."),
         };
         lines.push(format!("Verified {}: {verdict}", self.total()));

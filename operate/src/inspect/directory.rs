@@ -5,7 +5,10 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use engine::env::real::LOCK_FILE;
 use engine::ids::TopicId;
+use engine::journal;
+use engine::store::is_log_file;
 use serde::Serialize;
 
 use super::{at, entries, file_name};
@@ -28,8 +31,13 @@ impl Shutdown {
     /// Reads the lock and the session file of a log directory.
     pub(crate) fn of(log_dir: &Path) -> Shutdown {
         let is_held = |lock: File| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
-        if File::open(log_dir.join(".lock")).is_ok_and(is_held) {
+        if File::open(log_dir.join(LOCK_FILE)).is_ok_and(is_held) {
             return Shutdown::Running;
+        }
+        if is_of_engine(log_dir) {
+            // A clean close removes the journals.
+            let is_empty = entries(&log_dir.join(journal::DIR)).is_ok_and(|it| it.is_empty());
+            return if is_empty { Shutdown::Clean } else { Shutdown::Unclean };
         }
         match fs::read_to_string(log_dir.join("session.properties")) {
             Ok(text) if text.lines().any(|line| line == "boot.id=clean") => Shutdown::Clean,
@@ -53,6 +61,8 @@ pub(crate) struct Segment {
 pub(crate) struct Replica {
     /// The directory. It may be missing.
     pub dir: PathBuf,
+    /// Its name, if it is a log of the [library's engine](is_of_engine). It has no topic id and no partition then.
+    pub name: Option<String>,
     /// The name of its parent; `None` for a copy that lies elsewhere.
     pub topic_id: Option<TopicId>,
     /// Its own name, without a suffix.
@@ -69,10 +79,12 @@ impl Replica {
     /// Lists a partition's directory.
     pub(crate) fn read(dir: &Path) -> io::Result<Replica> {
         let files = entries(dir)?;
+        let name = dir.parent().is_some_and(is_of_engine).then(|| file_name(dir).to_owned());
         Ok(Replica {
             dir: dir.to_owned(),
-            topic_id: dir.parent().and_then(topic_id),
-            partition: partition(dir),
+            topic_id: dir.parent().and_then(topic_id).filter(|_| name.is_none()),
+            partition: partition(dir).filter(|_| name.is_none()),
+            name,
             segments: segments(&files),
             is_excerpt: false,
             bytes: files.iter().flat_map(fs::metadata).map(|it| it.len()).sum(),
@@ -82,8 +94,25 @@ impl Replica {
     /// Whether the broker would serve it: it is not set aside, half moved or half removed.
     pub(crate) fn is_in_use(&self) -> bool {
         let suffix = self.dir.extension().and_then(|it| it.to_str());
-        !matches!(suffix, Some("damaged" | "stray" | "cut" | "tmp" | "moving" | "discarded"))
+        self.name.is_some()
+            || !matches!(suffix, Some("damaged" | "stray" | "cut" | "tmp" | "moving" | "discarded"))
     }
+}
+
+/// Whether a program has opened this directory with the library. Its logs lie directly in it, under their names.
+pub(crate) fn is_of_engine(dir: &Path) -> bool {
+    let of_broker = ["meta.properties", "session.properties"];
+    dir.join(journal::DIR).is_dir() && !of_broker.iter().any(|file| dir.join(file).exists())
+}
+
+/// Whether this is a log in such a directory, even one whose segments are gone.
+fn is_named_log(dir: &Path) -> io::Result<bool> {
+    let name = file_name(dir);
+    let may_be = dir.parent().is_some_and(is_of_engine)
+        && dir.is_dir()
+        && !name.starts_with('.')
+        && name != "lost+found";
+    Ok(may_be && entries(dir)?.iter().any(|file| is_log_file(file_name(file))))
 }
 
 fn topic_id(dir: &Path) -> Option<TopicId> {
@@ -123,7 +152,10 @@ fn segments(files: &[PathBuf]) -> Vec<Segment> {
 
 /// The log directory that a canonical path is, or lies in.
 pub(crate) fn log_dir_of(path: &Path) -> Option<&Path> {
-    path.ancestors().take(4).find(|dir| dir.join("meta.properties").exists())
+    path.ancestors()
+        .take(4)
+        .find(|dir| dir.join("meta.properties").exists())
+        .or_else(|| path.ancestors().take(3).find(|dir| is_of_engine(dir)))
 }
 
 /// The replicas at a canonical path: a log directory, a topic's or a partition's, or a segment.
@@ -138,7 +170,10 @@ pub(crate) fn replicas(path: &Path) -> io::Result<Vec<Replica>> {
         return Ok(vec![Replica { segments, bytes, is_excerpt: true, ..Replica::read(dir)? }]);
     }
     let own = Replica::read(path)?;
-    if !own.segments.is_empty() || own.topic_id.is_some() && own.partition.is_some() {
+    if !own.segments.is_empty()
+        || is_named_log(path)?
+        || own.topic_id.is_some() && own.partition.is_some()
+    {
         return Ok(vec![own]);
     }
     let mut dirs = BTreeSet::new();
@@ -147,10 +182,16 @@ pub(crate) fn replicas(path: &Path) -> io::Result<Vec<Replica>> {
             let children = entries(&entry)?.into_iter();
             dirs.extend(children.filter(|it| partition(it).is_some() && it.is_dir()));
         }
-        dirs.extend(inventory(&entry)?);
+        if is_named_log(&entry)? {
+            dirs.insert(entry);
+        } else {
+            dirs.extend(inventory(&entry)?);
+        }
     }
     if dirs.is_empty() && log_dir_of(path) != Some(path) {
-        return refuse("there are no logs here; name one of a Ringbolt broker's log.dirs");
+        return refuse(
+            "there are no logs here; name one of a Ringbolt broker's log.dirs, or an engine's directory",
+        );
     }
     dirs.iter().map(|dir| Replica::read(dir)).collect()
 }
