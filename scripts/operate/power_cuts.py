@@ -2,62 +2,24 @@
 
     unshare --mount power_cuts.py ext4|xfs CUTS [moves|routes]   as root, with the Python of `scripts/clients/install python`
 
-The disk has two layers, as in scripts/chaos.d/lab: the broker's file system lies in an image on another one. Shutting
-that one down loses all that the broker's has not flushed. Small batches take the journal, large ones bypass it, and
-some wait only as with acks=1. Segments roll often. With `moves`, partitions move between shards all the time.
-With `routes`, they change between the journal and their segments all the time.
+Small batches take the journal, large ones bypass it, and some wait only as with acks=1. Segments roll often.
+With `moves`, partitions move between shards all the time. With `routes`, they change between the journal and their segments all the time.
 """
 
-import fcntl
-import os
 import random
-import struct
-import subprocess
 import sys
 import time
 import zlib
-from functools import partial
-from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
-from nodes import Cluster, until
+from layered_disk import Disk
+from nodes import Cluster
 
 PARTITIONS = 24
-FS_IOC_SHUTDOWN, NOLOGFLUSH = 0x8004587D, 2
 # Each topic gets this many cuts, so that the image stays small.
 CUTS_PER_TOPIC = 5
 
 Checksums = dict[tuple[int, int], int]
-
-
-def shell(*words: object) -> bool:
-    return subprocess.run([str(word) for word in words], capture_output=True, check=False).returncode == 0
-
-
-class Disk:
-    def __init__(self, home: Path, file_system: str) -> None:
-        self.below, self.platter, self.mounted = home / "below", home / "platter", home / "mounted"
-        self.platter.mkdir()
-        self.mounted.mkdir()
-        assert shell("truncate", "--size=5G", self.below) and shell("mkfs.ext4", "-q", self.below)
-        assert shell("mount", "-o", "loop", self.below, self.platter)
-        image = self.platter / "image"
-        assert shell("truncate", "--size=4G", image) and shell(f"mkfs.{file_system}", "-q", image)
-        assert shell("sync", "--file-system", image) and shell("mount", "-o", "loop", image, self.mounted)
-
-    def cut(self) -> None:
-        descriptor = os.open(self.platter, os.O_RDONLY)
-        fcntl.ioctl(descriptor, FS_IOC_SHUTDOWN, struct.pack("I", NOLOGFLUSH))
-        os.close(descriptor)
-
-    def unmount(self) -> None:
-        for path in self.mounted, self.platter:
-            until(partial(shell, "umount", path), f"the unmounting of {path}")
-
-    def remount(self) -> None:
-        self.unmount()
-        assert shell("mount", "-o", "loop", self.below, self.platter)
-        assert shell("mount", "-o", "loop", self.platter / "image", self.mounted)
 
 
 def write(address: str, topic: str, acked: Checksums, dice: random.Random) -> list[Producer]:
