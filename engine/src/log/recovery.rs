@@ -130,6 +130,8 @@ struct Scan<'a, E: Env> {
     epochs: Epochs,
     producers: Producers,
     holes: Holes,
+    /// The records of the scanned batches.
+    records: u64,
     /// See [`Checkpoint::cut`].
     was_cut: bool,
     /// The checkpoint that counts, and the number of the newest one.
@@ -227,11 +229,10 @@ impl<E: Env> Log<E> {
         // If no checkpoint decodes, another version wrote them, or they are damaged.
         let facts = slots.facts.as_ref().filter(|_| checkpoint.is_none());
         let audit = Audit { env, dir, slots: &slots, extent, long: &shared.scans.long };
-        let holes = audit.holes();
         let cleaned = checkpoint.as_ref().map(|c| c.cleaned).or(facts.map(|facts| facts.cleaned));
         let cleaned = Offset::new(cleaned.unwrap_or(0));
         let mut scan = Scan::new(env, dir, &config, shared, checkpoint.as_ref());
-        scan.holes = holes;
+        scan.holes = audit.holes();
         scan.sequence = audit.sequence();
         if slots.facts.is_none() && expected.is_some() {
             // A rebuilt log counts on from the time, so that its extents also bind a copy of its predecessor.
@@ -285,6 +286,9 @@ impl<E: Env> Log<E> {
             end: checkpoint.as_ref().map_or(Offset::ZERO, |c| Offset::new(c.offset)),
             put_bytes: -(recovered.scanned_bytes as i64),
         };
+        let is_lost = slots.suspect && slots.newest.is_none() && slots.facts.is_none();
+        let infers = is_lost && !is_active(StoreMutant::KeepUnknownHoles);
+        let holes = if infers { scan.found_holes() } else { scan.holes };
         let Scan { segments, epochs, producers, .. } = scan;
         // A log takes a descriptor only when it is used.
         segments.iter().for_each(|segment| segment.close());
@@ -356,6 +360,7 @@ impl<'a, E: Env> Scan<'a, E> {
             epochs: Epochs::default(),
             producers: Producers::new(config.producer_limits(), Offset::ZERO),
             holes: Holes::NONE,
+            records: 0,
             was_cut: checkpoint.is_none_or(|c| c.cut),
             checkpoint,
             sequence: 0,
@@ -652,7 +657,14 @@ impl<'a, E: Env> Scan<'a, E> {
         }
         segment.begin_time(batch.max_timestamp(), self.env.wall());
         self.end = batch.next_offset();
+        self.records += u64::from(batch.record_count());
         self.recovered.batches += 1;
+    }
+
+    /// The holes of a log that was scanned as a whole, because no checkpoint tells them. A power cut may tear a log's first one.
+    fn found_holes(&self) -> Holes {
+        let offsets = self.segments.front().map_or(0, |first| self.end.since(first.base));
+        if self.records == offsets { Holes::NONE } else { Holes { below: self.end } }
     }
 
     fn damaged(

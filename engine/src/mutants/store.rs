@@ -48,6 +48,8 @@ pub enum StoreMutant {
     DropCutBatchEarly,
     /// A truncation within a batch returns before the removal of its copy of that batch is durable.
     ReviveCutBatch,
+    /// A log whose only checkpoint is torn counts as compacted from then on, so it refuses each exact truncation.
+    KeepUnknownHoles,
 }
 
 impl StoreMutant {

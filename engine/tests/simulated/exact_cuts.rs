@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use engine::Store;
 use engine::config::LogConfig;
-use engine::env::Env;
 use engine::env::sim::{Cut, End, Node, Side, Sim, SimEnv, seeds};
+use engine::env::{Env, File, Open};
 use engine::ids::Offset;
 use engine::log::{Cleaner, TruncateError};
 use engine::store::{StoreLog, StoreMutant};
@@ -77,7 +77,7 @@ fn cut_off(seed: u64) -> Result<(), String> {
     cut_soon(&node, u64::MAX, End::Kill);
     let found = node.run(async {
         let (_store, log) = open(&env).await;
-        (log.log().start().value(), values(&log).await)
+        (log.log().start().value(), values(&log).await, log.log().may_have_holes())
     });
     let old = |end| Vec::from_iter((start..end).map(|offset| value(offset, false)));
     let with_new = [old(offset), vec![value(offset, true)]].concat();
@@ -89,7 +89,10 @@ fn cut_off(seed: u64) -> Result<(), String> {
         (true, false) => vec![old(offset), with_new],
         (true, true) => vec![with_new],
     };
-    let (found_start, found) = found.unwrap();
+    let (found_start, found, may_have_holes) = found.unwrap();
+    if may_have_holes {
+        return Err("ErrorsHaveCauses: a further truncation would be refused".into());
+    }
     if found_start != start || !allowed.contains(&found) {
         return Err(format!(
             "AckedIsNeverLost: {} records from {found_start}, for {start}..{offset}",
@@ -109,7 +112,8 @@ fn a_crash_leaves_the_records_below_the_offset_and_no_others_once_it_has_returne
 
 #[test]
 fn mutants_are_caught() {
-    for mutant in [StoreMutant::DropCutBatchEarly, StoreMutant::ReviveCutBatch] {
+    use StoreMutant::{DropCutBatchEarly, KeepUnknownHoles, ReviveCutBatch};
+    for mutant in [DropCutBatchEarly, ReviveCutBatch, KeepUnknownHoles] {
         seeds::catch(mutant, cut_off);
     }
 }
@@ -131,6 +135,31 @@ fn the_kept_records_may_take_the_reserve_and_a_disk_without_any_room_changes_not
         log.log().truncate_exactly(Offset::new(7)).await.unwrap();
         assert_eq!(values(&log).await, Vec::from_iter((0..7).map(|offset| value(offset, false))));
         assert!(log.append([value(7, true)]).await.is_err(), "only the reserve is left");
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_compacted_log_without_checkpoints_is_cut_only_among_its_later_records() {
+    let node = Sim::new(1).node();
+    let env = node.env();
+    node.run(async {
+        let (store, log) = open(&env).await;
+        let config = LogConfig { compacts: true, ..*log.log().config() };
+        fill(&log).await;
+        log.log().configure(Rc::new(config));
+        env.sleep_until(env.now().after(std::time::Duration::from_secs(5))).await;
+        log.log().compact(&mut Cleaner::new(1 << 20), log.log().end()).await.unwrap().unwrap();
+        store.close().await.unwrap();
+        for slot in ["/data/t/checkpoint.a", "/data/t/checkpoint.b"] {
+            env.open_file(slot.as_ref(), Open::Write).await.unwrap().resize(3).await.unwrap();
+        }
+        let (_store, log) = open(&env).await;
+        let refused = log.log().truncate_exactly(Offset::new(12)).await;
+        assert!(matches!(refused, Err(TruncateError::Compacted { .. })), "{refused:?}");
+        log.append(["one", "two"]).await.unwrap();
+        log.log().truncate_exactly(Offset::new(RECORDS + 1)).await.unwrap();
+        assert_eq!(log.log().end().value(), RECORDS + 1);
     })
     .unwrap();
 }
