@@ -204,6 +204,12 @@ pub struct TopicPartition {
     pub partition: PartitionIndex,
 }
 
+impl TopicPartition {
+    /// The identity of each log that a [`Store`](crate::Store) opens by its name.
+    pub(crate) const NAMED: TopicPartition =
+        TopicPartition { topic: TopicId::from_bytes([0; 16]), partition: PartitionIndex(0) };
+}
+
 impl fmt::Display for TopicPartition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.topic, self.partition)

@@ -60,7 +60,7 @@ use wal::Wal;
 pub(crate) use client::{Client, Goal, Registration};
 pub(crate) use frame::Kind;
 pub use recovery::Replayed;
-pub(crate) use recovery::{Outcome, WINDOW_BYTES_MAX, acknowledge_loss, recover};
+pub(crate) use recovery::{Outcome, Terms, WINDOW_BYTES_MAX, acknowledge_loss, recover};
 
 /// Directory of the journals, in the data directory. Each is named after its shard's number.
 pub const DIR: &str = "journal";

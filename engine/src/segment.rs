@@ -306,6 +306,9 @@ impl<E: Env> Segment<E> {
     }
 }
 
+/// An empty file in the directory of a named log, which says that the log has had a segment.
+pub const CREATED_FILE: &str = "log.created";
+
 /// Path of the data file of the segment at `base`.
 pub fn log_path(dir: &Path, base: Offset) -> PathBuf {
     dir.join(format!("{:020}.log", base.value()))

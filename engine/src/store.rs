@@ -16,12 +16,13 @@ use crate::checkpoint::SLOTS;
 use crate::config::LogConfig;
 use crate::env::real::RealEnv;
 use crate::env::{Env, ErrorClass, Queue};
-use crate::ids::{PartitionIndex, TopicId, TopicPartition};
+use crate::ids::TopicPartition;
 use crate::iosched::IoScheduler;
 use crate::journal::{self, Journal, Outcome, Replayed};
 use crate::log::recovery::Expected;
 use crate::log::{Disk, Log, Shared, WritePath, Writeback};
 use crate::meter::Meter;
+pub use crate::segment::CREATED_FILE;
 use crate::segment::parse_log_name;
 use crate::wait::Semaphore;
 
@@ -37,8 +38,6 @@ pub use options::Share;
 pub use options::{IoMode, StoreOptions};
 pub use records::{OwnedRecord, StoreLog};
 
-/// An empty file in the directory of a named log, which says that the log has had a segment.
-pub const CREATED_FILE: &str = "log.created";
 /// The file in which the owner of a named log may store its settings.
 pub const SETTINGS_FILE: &str = "log.settings";
 
@@ -215,7 +214,9 @@ impl<E: Env> Store<E> {
         let is_own = |name: &str| name.parse::<usize>().unwrap_or(0) % count == index;
         // The cache is still empty. A run of pieces is copied twice on its way to the segment.
         let window_bytes = journal::WINDOW_BYTES_MAX.min(options.cache_bytes / 3);
-        let recovered = journal::recover(env, dir, window_bytes, is_own).await;
+        let terms =
+            journal::Terms { window_bytes, awaits_lost_segments: options.awaits_lost_segments };
+        let recovered = journal::recover(env, dir, terms, is_own).await;
         let Outcome { replayed, damaged, has_crashed } =
             recovered.map_err(self.failed("replaying the journal in"))?;
         self.0.damaged.replace(damaged);
@@ -366,8 +367,7 @@ impl<E: Env> Store<E> {
     ) -> Result<StoreLog<E>, StoreError> {
         let (Inner { env, shared, .. }, dir) = (&*self.0, self.dir_of(name)?);
         self.ensure_started()?;
-        let identity =
-            TopicPartition { topic: TopicId::from_bytes([0; 16]), partition: PartitionIndex(0) };
+        let identity = TopicPartition::NAMED;
         let (log, _) = match Log::open_verified(env, &dir, identity, config, shared, expected).await
         {
             Ok(opened) => opened,

@@ -29,6 +29,15 @@ pub(crate) const WINDOW_BYTES_MAX: usize = 64 << 20;
 const LOCK_PAUSES_MAX: u32 = 200;
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
+/// How a replay works.
+#[derive(Clone, Copy)]
+pub(crate) struct Terms {
+    /// About so many bytes of frames are in memory at a time.
+    pub window_bytes: usize,
+    /// See [`StoreOptions::awaits_lost_segments`](crate::StoreOptions::awaits_lost_segments).
+    pub awaits_lost_segments: bool,
+}
+
 /// The amount that the journals of a data directory put back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
@@ -68,20 +77,20 @@ pub(crate) async fn acknowledge_loss<E: Env>(
 }
 
 /// Durably restores the logs in a data directory from the journals whose name is `chosen`, and removes those journals. Call
-/// it before any of these logs is opened. About `window_bytes` of frames are in memory at a time.
+/// it before any of these logs is opened. Files with other names than a journal's stay.
 ///
 /// | error | meaning |
 /// |---|---|
 /// | [`io::ErrorKind::StorageFull`] | there is no room for what has to be put back |
 /// | [`io::ErrorKind::ResourceBusy`] | a journal is open |
-/// | [`io::ErrorKind::InvalidData`] | the header of a journal is damaged, or of another version; that journal stays |
+/// | [`io::ErrorKind::InvalidData`] | the header of a journal is damaged, or of another version, or a segment is awaited; that journal stays |
 ///
 /// If a synced frame before valid ones is damaged, or a block is unreadable, all else is restored, and the outcome names the
 /// journal until [`acknowledge_loss`]. Damage to the last frame cannot be told from a torn write.
 pub(crate) async fn recover<E: Env>(
     env: &E,
     data: &Path,
-    window_bytes: usize,
+    terms: Terms,
     chosen: impl Fn(&str) -> bool,
 ) -> io::Result<Outcome> {
     let dir = data.join(DIR);
@@ -92,14 +101,14 @@ pub(crate) async fn recover<E: Env>(
     env.add_volume(data).await?;
     // A killed process may have removed a header, which must not come back without its parts.
     env.sync_dir(&dir).await?;
-    files.retain(|file| !file.is_dir && chosen(journal_of(file)));
+    files.retain(|file| is_of_journal(file) && chosen(journal_of(file)));
     let mut outcome = Outcome::default();
     for name in BTreeSet::from_iter(files.iter().map(journal_of)) {
         let own = Vec::from_iter(files.iter().filter(|file| journal_of(file) == name));
         let mut is_damaged = own.iter().any(|file| file.name.ends_with(LOST));
         if let Some(header) = own.iter().find(|file| file.name == name) {
             outcome.has_crashed = true;
-            let journal = Unreplayed { env, data, header, files: &own, window_bytes };
+            let journal = Unreplayed { env, data, header, files: &own, terms };
             is_damaged |= Box::pin(journal.recover(&mut outcome.replayed)).await?;
         }
         outcome.damaged.extend(is_damaged.then(|| name.to_owned()));
@@ -120,19 +129,28 @@ fn journal_of(file: &Entry) -> &str {
     file.name.split_once('.').map_or(&file.name, |(name, _)| name)
 }
 
+/// Whether a file has the name of a header, a part or a note of a loss.
+fn is_of_journal(file: &Entry) -> bool {
+    let (journal, is_number) = (journal_of(file), |text: &str| text.parse::<u64>().is_ok());
+    let is_part = |kind: Kind| file.name.strip_prefix(&kind.prefix(journal)).is_some_and(is_number);
+    let is_own =
+        ["", LOST].contains(&&file.name[journal.len()..]) || Kind::BOTH.into_iter().any(is_part);
+    !file.is_dir && is_number(journal) && is_own
+}
+
 /// A journal that has a header file.
 struct Unreplayed<'a, E: Env> {
     env: &'a E,
     data: &'a Path,
     header: &'a Entry,
     files: &'a [&'a Entry],
-    window_bytes: usize,
+    terms: Terms,
 }
 
 impl<E: Env> Unreplayed<'_, E> {
     /// Replays it and removes its header, durably. Returns whether it was damaged.
     async fn recover(&self, total: &mut Replayed) -> io::Result<bool> {
-        let Unreplayed { env, data, window_bytes, .. } = *self;
+        let Unreplayed { env, data, terms, .. } = *self;
         let dir = data.join(DIR);
         let path = dir.join(&self.header.name);
         let file = Rc::new(self.lock(&path).await?);
@@ -153,11 +171,11 @@ impl<E: Env> Unreplayed<'_, E> {
                     // It may be the last frame, which a torn write does not make unreadable.
                     missing = missing.max(found.unreadable_blocks.min(1) as u64);
                 }
-                replayed.add(replay::run(env, data, &found, window_bytes).await?);
+                replayed.add(replay::run(env, data, &found, terms).await?);
             }
         } else if let Some(old) = OldHeader::decode(&head).filter(|it| it.fits(self.header.len)) {
             let found = scan::version_1::<E>(&file, old).await?;
-            replayed = replay::run(env, data, &found, window_bytes).await?;
+            replayed = replay::run(env, data, &found, terms).await?;
         } else if head.iter().any(|byte| *byte != 0) || self.has_parts() {
             // A header of zeros means that the process ended while creating this journal, before any part.
             return Err(unreadable(&path));
@@ -208,7 +226,7 @@ impl<E: Env> Unreplayed<'_, E> {
 /// acknowledged records.
 fn unreadable(path: &Path) -> io::Error {
     let why = format!(
-        "{} is damaged, or was written by a newer release. Remove it only if the broker was stopped in \
+        "{} is damaged, or was written by a newer release. Remove it only if its program was stopped in \
          good order: then the logs have everything.",
         path.display()
     );

@@ -52,6 +52,8 @@ pub struct StoreOptions {
     pub routing: Routing,
     /// Its first share, if that [changes](super::Store::set_share). The other options are then the most that it gets.
     pub share: Option<Share>,
+    /// The replay fails and keeps the journal while the newest segment of a named log is missing. For logs without replicas.
+    pub awaits_lost_segments: bool,
 }
 
 /// The limits of a store while some of its directory's stores divide them.
@@ -84,6 +86,7 @@ impl Default for StoreOptions {
             write_behind: WriteBehind { delay: WRITE_DELAY, ..WriteBehind::default() },
             routing: Routing::default(),
             share: None,
+            awaits_lost_segments: false,
         }
     }
 }

@@ -8,12 +8,13 @@ use std::path::Path;
 use futures_lite::future::try_zip;
 
 use super::super::frame::{Entry, HEAD_BYTES, entries};
-use super::Replayed;
 use super::scan::Found;
+use super::{Replayed, Terms};
+use crate::checkpoint::Checkpoint;
 use crate::env::{Env, File, Open, Slice, is_unreadable, retry_on_emfile};
-use crate::ids::Offset;
+use crate::ids::{Offset, TopicPartition};
 use crate::mutants::{StoreMutant, is_active};
-use crate::segment::log_path;
+use crate::segment::{CREATED_FILE, log_path, parse_log_name};
 
 /// Consecutive pieces take one read and one write, up to about so many bytes.
 const RUN_BYTES: usize = 4 << 20;
@@ -30,17 +31,17 @@ impl Piece<'_> {
     }
 }
 
-/// About `window_bytes` of frames are in memory at a time. Each segment is opened once for them.
+/// Each segment is opened once for each window of frames.
 pub(super) async fn run<E: Env>(
     env: &E,
     data: &Path,
     found: &Found<E>,
-    window_bytes: usize,
+    terms: Terms,
 ) -> io::Result<Replayed> {
     let (mut replayed, mut frames) = (Replayed::default(), found.frames.values().peekable());
     while frames.peek().is_some() {
         let (mut window, mut bytes) = (Vec::new(), 0);
-        while let Some(frame) = frames.next_if(|_| bytes <= window_bytes) {
+        while let Some(frame) = frames.next_if(|_| bytes <= terms.window_bytes) {
             let read = match frame.file.read_at(frame.pos, frame.head.size()).await {
                 // The page cache has tried a bad block beside it.
                 Err(error) if is_unreadable(&error) => {
@@ -69,8 +70,14 @@ pub(super) async fn run<E: Env>(
                 let Some(((name, base), pieces)) = segments.borrow_mut().pop_first() else {
                     return Ok::<(), io::Error>(());
                 };
-                let bytes = restore(env, data, &log_path(&data.join(name), base), &pieces).await?;
-                lacked.update(|sum| sum + bytes);
+                let dir = data.join(name);
+                match restore(env, data, &log_path(&dir, base), &pieces).await? {
+                    Some(bytes) => lacked.update(|sum| sum + bytes),
+                    None if terms.awaits_lost_segments => {
+                        Box::pin(refuse_lost(env, &dir, base)).await?
+                    }
+                    None => {}
+                }
             }
         };
         // Each step waits for a thread or for the device.
@@ -81,17 +88,37 @@ pub(super) async fn run<E: Env>(
     Ok(replayed)
 }
 
-/// Writes the pieces that a segment lacks, and returns their length.
+/// Fails if a named log has durably had this missing segment as its newest one. No crash and no deletion explains that.
+async fn refuse_lost<E: Env>(env: &E, dir: &Path, base: Offset) -> io::Result<()> {
+    let files = match env.list(dir).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        files => files?,
+    };
+    if !files.iter().any(|file| file.name == CREATED_FILE) {
+        return Ok(());
+    }
+    let is_lost = match Checkpoint::read(env, dir, TopicPartition::NAMED).await?.newest {
+        Some(checkpoint) => checkpoint.segment == base.value() && !checkpoint.cut,
+        None => files.iter().all(|file| parse_log_name(&file.name).is_none()),
+    };
+    let why = format!(
+        "{} is missing, and the journal has records for it. Put it back, or remove the directory of that log",
+        log_path(dir, base).display()
+    );
+    if is_lost { Err(io::Error::new(io::ErrorKind::InvalidData, why)) } else { Ok(()) }
+}
+
+/// Writes the pieces that a segment lacks, and returns their length; `None` if there is no such segment.
 async fn restore<E: Env>(
     env: &E,
     data: &Path,
     path: &Path,
     mut pieces: &[Piece<'_>],
-) -> io::Result<u64> {
+) -> io::Result<Option<u64>> {
     let file = match retry_on_emfile(env, || env.open_file(path, Open::Write)).await {
         // The segment was deleted, or its name was not durable and its batches were never
         // reported as synced.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
     // It would cache the zeros of reserved space.
@@ -132,5 +159,5 @@ async fn restore<E: Env>(
     if !env.is_volume_sync_reliable(data) {
         file.sync().await.map_err(io::Error::other)?;
     }
-    Ok(lacked_bytes)
+    Ok(Some(lacked_bytes))
 }

@@ -5,6 +5,7 @@ use super::*;
 use crate::env::sim::{Sim, SimEnv};
 use crate::ids::Offset;
 
+const TERMS: Terms = Terms { window_bytes: WINDOW_BYTES_MAX, awaits_lost_segments: false };
 const SEGMENT: &str = "/data/t/00000000000000000000.log";
 const HEADER: &str = "/data/journal/3";
 const PART: &str = "/data/journal/3.synced.1";
@@ -40,7 +41,7 @@ fn with_files<T>(files: &[(&str, Vec<u8>)], test: impl AsyncFnOnce(&SimEnv) -> T
 /// Replays all journals. Damage is an error once, as for a store that acknowledges it.
 async fn replay(env: &SimEnv) -> Result<u64, io::ErrorKind> {
     let data = "/data".as_ref();
-    let outcome = recover(env, data, WINDOW_BYTES_MAX, |_| true).await.map_err(|it| it.kind())?;
+    let outcome = recover(env, data, TERMS, |_| true).await.map_err(|it| it.kind())?;
     acknowledge_loss(env, data, &outcome.damaged).await.unwrap();
     if outcome.damaged.is_empty() {
         Ok(outcome.replayed.bytes)
@@ -110,7 +111,7 @@ fn an_unreadable_frame_is_lost_data_wherever_it_is() {
 fn a_loss_is_reported_until_it_is_acknowledged() {
     with_files(&[(HEADER, header(1)), (PART, frame(2, 1))], async |env| {
         for expected in [1, 1, 0] {
-            let outcome = recover(env, "/data".as_ref(), WINDOW_BYTES_MAX, |_| true).await.unwrap();
+            let outcome = recover(env, "/data".as_ref(), TERMS, |_| true).await.unwrap();
             assert_eq!(outcome.damaged.len(), expected);
             if outcome.replayed.bytes == 0 {
                 acknowledge_loss(env, "/data".as_ref(), &outcome.damaged).await.unwrap();
