@@ -30,7 +30,7 @@ struct Details {
 pub enum ErrorKind {
     /// Another engine or a broker has the directory open.
     Locked,
-    /// The disk has no room. Reads and deletions still work, and appends do again once there is room.
+    /// The disk has no room. Reads and the deletion of old records still work, and appends do again once there is room.
     Full,
     /// The disk has filled up during the call. The change may still become durable once there is room.
     Unconfirmed,
@@ -132,11 +132,7 @@ impl Cause for StoreError {
     fn at(self, path: &Path) -> Error {
         match self {
             StoreError::Io { dir, source, .. } => source.at(&dir),
-            StoreError::Damaged { dir } => {
-                let cause = "a frame of the journal was damaged, so synced records may be lost. \
-                             The others were restored, and the next opening succeeds";
-                Error::new(ErrorKind::Damaged, &dir, cause)
-            }
+            StoreError::Damaged { ref dir } => Error::new(ErrorKind::Damaged, dir, &self),
             StoreError::NotOpen { dir } => Error::closed(&dir),
             StoreError::Open { dir, source } => source.at(&dir),
             StoreError::Append(AppendError::NoSpace) => Error::full(path),

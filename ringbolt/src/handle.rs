@@ -47,7 +47,8 @@ impl Engine {
     }
 
     /// Deletes a log with its records and settings, durably. It may be a damaged one. Its handles and readers fail with
-    /// [`ErrorKind::NotFound`](crate::ErrorKind::NotFound) from then on, even if a new log gets the name.
+    /// [`ErrorKind::NotFound`](crate::ErrorKind::NotFound) from then on, even if a new log gets the name. So may its calls
+    /// that are in flight.
     pub fn delete_log(&self, name: &str) -> Call<()> {
         let (shard, name) = (self.0.shard_of(name), name.to_owned());
         self.call(shard, async move |shard| shard.delete_log(&name).await)

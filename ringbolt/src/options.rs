@@ -66,6 +66,7 @@ impl Options {
         }
         let mut store = StoreOptions::default();
         store.shard = (0, shards);
+        store.awaits_lost_segments = true;
         store.cache_bytes = cache_bytes / shards;
         store.journal_bytes =
             store.journal_bytes.min((all_files as u64 / 8).saturating_mul(PART_BYTES_MIN));

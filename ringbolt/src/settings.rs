@@ -9,6 +9,8 @@ use crate::record::APPEND_BYTES_MAX;
 
 /// A log with retention has about so many segments, so it keeps little more than it must.
 const SEGMENTS: u64 = 8;
+/// A segment takes at most this part of its volume, because space returns only in whole segments.
+const VOLUME_PART: u64 = 64;
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 const SEGMENT_MS_MIN: u64 = 1_000;
@@ -26,10 +28,10 @@ const NEVER_MS: u64 = i64::MAX as u64;
 /// Later releases may add fields, so fill the others from the default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The oldest records go once their timestamps are so old, or up to an eighth later.
+    /// The oldest records go once their timestamps are so old, or up to an eighth later. A record holds up those behind it.
     pub retention: Option<Duration>,
     /// The oldest records go while the others still take so many bytes. Whole segments go, of an eighth of this size or
-    /// at least a mebibyte.
+    /// at least a mebibyte. Those from before this setting may have up to a gibibyte.
     pub retention_bytes: Option<u64>,
     /// Of each key only the newest record stays, with its offset. Records without a key stay, too. A round of compaction runs
     /// once the new records take 64 KiB, and as many bytes as the compacted ones.
@@ -69,9 +71,11 @@ impl Settings {
         Settings { retention, tombstone_retention, ..self }
     }
 
-    pub(crate) fn config(&self) -> LogConfig {
+    /// The configuration of a log on a volume of this size.
+    pub(crate) fn config(&self, volume_bytes: u64) -> LogConfig {
         let retention_ms = self.retention.map(millis);
         let segment_bytes = self.retention_bytes.map_or(u64::MAX, |all| all / SEGMENTS);
+        let segment_bytes = segment_bytes.min(volume_bytes / VOLUME_PART);
         LogConfig {
             retention_ms,
             retention_bytes: self.retention_bytes,
@@ -82,6 +86,7 @@ impl Settings {
             delete_retention_ms: millis(self.tombstone_retention),
             message_bytes_max: APPEND_BYTES_MAX,
             reserve_percent: 100,
+            timestamp_after_max_ms: u64::MAX,
             ..LogConfig::default()
         }
     }

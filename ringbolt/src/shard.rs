@@ -43,6 +43,8 @@ pub(crate) struct Shard {
     /// The jobs that have had to wait.
     pub jobs: Gate,
     dir: PathBuf,
+    /// The size of its file system.
+    volume_bytes: u64,
     store: Store,
     logs: RefCell<HashMap<Arc<str>, Rc<OpenLog>>>,
     /// A log is opened, configured or deleted under the lock that its name falls to. Their number bounds the descriptors for that.
@@ -66,12 +68,20 @@ impl Shard {
         // Nothing else runs on this thread yet.
         replayed.wait();
         replay.map_err(|error| error.at(&dir))?;
+        if store.has_lost_records() {
+            let cause = "a frame was damaged, so any log may lack records that were synced shortly before the crash. \
+                         The others are restored. To accept that, remove the files here that end with .lost";
+            return Err(Error::new(ErrorKind::Damaged, &dir.join(engine::journal::DIR), cause));
+        }
+        let space = env.space(&dir).await.map_err(|error| error.at(&dir))?;
+        // Some file systems tell no size.
+        let volume_bytes = Some(space.total_bytes).filter(|it| *it > 0).unwrap_or(u64::MAX);
         store.finish_opening().await.map_err(|error| error.at(&dir))?;
         // A wall clock that jumps ahead expires nothing.
         env.set_steady(Steady { at: env.now(), wall: env.wall() });
         let locks = Vec::from_iter((0..logs_at_once).map(|_| Semaphore::default()));
         let (jobs, logs, stopping) = Default::default();
-        Ok(Rc::new(Shard { env, jobs, dir, store, logs, locks, stopping }))
+        Ok(Rc::new(Shard { env, jobs, dir, volume_bytes, store, logs, locks, stopping }))
     }
 
     /// Begins the background work. That opens logs, so the replay must have succeeded on all shards.
@@ -118,7 +128,10 @@ impl Shard {
         }
         let settings = if exists { self.stored_settings(&dir).await? } else { Settings::default() };
         let expected = Expected { exists, extent: None };
-        let opened = self.store.open_unlisted(name, Rc::new(settings.config()), expected).await;
+        let opened = self
+            .store
+            .open_unlisted(name, Rc::new(settings.config(self.volume_bytes)), expected)
+            .await;
         let log = opened.map_err(|error| error.at(&dir))?;
         if !exists {
             // Without it, only the first checkpoint tells a lost segment from a new log.
@@ -147,7 +160,7 @@ impl Shard {
     /// Stores a log's settings, and puts them in force.
     pub(crate) async fn configure(&self, id: &Arc<LogId>, settings: Settings) -> Result<()> {
         let _lock = self.lock(&id.name).await;
-        self.log(id)?.configure(settings.rounded()).await
+        self.log(id)?.configure(settings.rounded(), self.volume_bytes).await
     }
 
     /// The names of the logs of all shards.

@@ -28,7 +28,7 @@ pub(super) fn is_log_name(name: &str) -> bool {
 
 /// Fails for the directory of a broker, which keeps further state about its logs.
 pub(crate) fn refuse_foreign(dir: &Path) -> Result<()> {
-    match dir.join("meta.properties").exists() {
+    match dir.join("meta.properties").is_file() {
         true => Err(Error::new(ErrorKind::Invalid, dir, "this is the data directory of a broker")),
         false => Ok(()),
     }

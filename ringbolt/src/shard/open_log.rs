@@ -89,13 +89,13 @@ impl OpenLog {
         self.settings.get()
     }
 
-    pub(super) async fn configure(&self, settings: Settings) -> Result<()> {
+    pub(super) async fn configure(&self, settings: Settings, volume_bytes: u64) -> Result<()> {
         if settings != self.settings() {
             self.ensure_open()?;
             let stored = self.log().replace_file(SETTINGS_FILE, settings.encode().into()).await;
             stored.map_err(|error| error.at(&self.id.dir.join(SETTINGS_FILE)))?;
             self.settings.set(settings);
-            self.log().configure(Rc::new(settings.config()));
+            self.log().configure(Rc::new(settings.config(volume_bytes)));
         }
         Ok(())
     }

@@ -86,3 +86,23 @@ fn the_next_opening_finishes_a_deletion() {
     until("the removal", || !trash.exists());
     assert!(foreign.exists());
 }
+
+#[test]
+fn a_record_of_the_future_outlives_the_retention() {
+    let (engine, future, _dir) = open();
+    let present = engine.log("present").wait().unwrap();
+    for log in [&future, &present] {
+        log.configure(Settings { retention: Some(Duration::from_secs(1)), ..Settings::default() })
+            .wait()
+            .unwrap();
+    }
+    future
+        .append(Record::new("x").timestamp(SystemTime::now() + Duration::from_hours(48)))
+        .wait()
+        .unwrap();
+    for count in 1..=3 {
+        present.append(Record::new("x")).wait().unwrap();
+        until("retention", || present.offsets().wait().unwrap().start == count);
+    }
+    assert_eq!(future.offsets().wait().unwrap(), 0..1);
+}

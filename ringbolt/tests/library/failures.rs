@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use ringbolt::{Engine, ErrorKind, Options, Record, Settings};
+use tempfile::TempDir;
 
 use crate::{all, open, reopen, segments, texts, until};
 
@@ -183,4 +184,100 @@ fn full_disk_of_another_program_blocks_no_call_and_loses_no_synced_record() {
     filler.set_len(0).unwrap();
     let records = all(&Engine::open(dir.join("data")).wait().unwrap().log("t").wait().unwrap());
     assert!(records.len() >= 10 && records[..10].iter().all(|it| it.value() == [7; 5_000]));
+}
+
+#[test]
+#[ignore = "needs the right to mount"]
+fn full_disk_has_room_again_when_a_part_of_a_log_goes() {
+    let Some(dir) = on_small_volume("full_disk_has_room_again_when_a_part_of_a_log_goes") else {
+        return;
+    };
+    let engine = Engine::open(&dir).wait().unwrap();
+    let log = engine.log("t").wait().unwrap();
+    let append = |key: u8| log.append(Record::new(vec![7; 100_000]).key([key % 150])).wait();
+    let fill = || {
+        assert_eq!(
+            (0..=149).cycle().find_map(|key| append(key).err()).unwrap().kind(),
+            ErrorKind::Full
+        )
+    };
+    fill();
+    log.delete_before(log.offsets().wait().unwrap().end - 1).wait().unwrap();
+    until("room after a deletion", || append(0).is_ok());
+    fill();
+    log.configure(Settings { compact: true, ..Settings::default() }).wait().unwrap();
+    until("room after a compaction", || all(&log).len() < 200 && append(0).is_ok());
+}
+
+#[test]
+fn a_users_files_among_the_journals_stay_and_a_log_may_have_the_name_of_a_brokers_file() {
+    let (engine, _log, dir) = open();
+    let files = ["diary.txt", "2024.txt", "empty", "0.synced.old"]
+        .map(|it| dir.path().join("journal").join(it));
+    files.iter().for_each(|path| fs::write(path, "").unwrap());
+    engine.log("meta.properties").wait().unwrap();
+    let (engine, _log) = reopen(&engine, &dir);
+    assert_eq!(engine.log_names().wait().unwrap(), ["meta.properties", "t"]);
+    assert!(files.iter().all(|path| path.exists()));
+}
+
+/// A directory as a crash has left it: its log has "old" in its segment, and three times "new" in the journal alone.
+fn crashed() -> TempDir {
+    let (engine, log, dir) = open();
+    log.append(Record::new("old")).wait().unwrap();
+    engine.close().wait().unwrap();
+    let crashed = tempfile::tempdir().unwrap();
+    let copy = |name| {
+        let status =
+            Command::new("cp").arg("-r").arg(dir.path().join(name)).arg(crashed.path()).status();
+        assert!(status.unwrap().success());
+    };
+    copy("t");
+    let (_engine, log) = reopen(&engine, &dir);
+    for _ in 0..3 {
+        log.append(Record::new("new")).wait().unwrap();
+    }
+    copy("journal");
+    crashed
+}
+
+#[test]
+fn the_journal_keeps_its_records_while_their_segment_is_missing() {
+    let dir = crashed();
+    let (segment, aside) = (segments(&dir.path().join("t")).remove(0), dir.path().join("aside"));
+    fs::rename(&segment, &aside).unwrap();
+    for _ in 0..2 {
+        let error = Engine::open(&dir).wait().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Damaged);
+        assert!(
+            error.to_string().contains(&format!("{} is missing", segment.display())),
+            "{error}"
+        );
+    }
+    fs::rename(&aside, &segment).unwrap();
+    let log = Engine::open(&dir).wait().unwrap().log("t").wait().unwrap();
+    assert_eq!(texts(&all(&log)), ["old", "new", "new", "new"]);
+}
+
+#[test]
+fn a_damaged_journal_is_refused_until_its_loss_is_accepted() {
+    let dir = crashed();
+    let parts = fs::read_dir(dir.path().join("journal")).unwrap().map(|it| it.unwrap().path());
+    let has_record = |bytes: &[u8]| bytes.windows(3).take(4_096).position(|it| it == b"new");
+    for part in parts {
+        let mut bytes = fs::read(&part).unwrap();
+        has_record(&bytes).inspect(|at| bytes[*at] ^= 1);
+        fs::write(&part, bytes).unwrap();
+    }
+    for _ in 0..2 {
+        let error = Engine::open(&dir).wait().unwrap_err();
+        assert_eq!(
+            (error.kind(), error.path()),
+            (ErrorKind::Damaged, &*dir.path().join("journal"))
+        );
+    }
+    fs::remove_file(dir.path().join("journal/0.lost")).unwrap();
+    let engine = Engine::open(&dir).wait().unwrap();
+    assert_eq!(engine.log("t").wait().unwrap_err().kind(), ErrorKind::Damaged, "it has a gap");
+    engine.log("other").wait().unwrap().append(Record::new("x")).wait().unwrap();
 }

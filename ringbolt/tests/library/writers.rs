@@ -13,15 +13,21 @@ use crate::{all, open, reopen, texts};
 fn the_handles_go_to_any_thread() {
     fn shared<T: Send + Sync + Clone + 'static>() {}
     fn sent<T: Send + Unpin + 'static>() {}
-    (shared::<Engine>(), shared::<Log>(), shared::<StoredRecord>(), shared::<Error>()).0;
-    (sent::<Call<Log>>(), sent::<Append<u64>>(), sent::<Reader>()).0;
+    shared::<Engine>();
+    shared::<Log>();
+    shared::<StoredRecord>();
+    shared::<Error>();
+    sent::<Call<Log>>();
+    sent::<Append<u64>>();
+    sent::<Reader>();
 }
 
 #[test]
 fn the_appends_that_one_task_has_in_flight_keep_their_order_beyond_the_limit_of_the_queue() {
     let (_engine, log, _dir) = open();
-    let value =
-        |number: u64| number.to_be_bytes().repeat(if number % 3 == 0 { 150_000 } else { 1 });
+    let value = |number: u64| {
+        number.to_be_bytes().repeat(if number.is_multiple_of(3) { 150_000 } else { 1 })
+    };
     let appends = stream::iter(0..600)
         .map(|number| log.append(Record::new(value(number))).durability(Durability::Accepted));
     let offsets: Vec<u64> = block_on(appends.buffered(600).try_collect()).unwrap();
