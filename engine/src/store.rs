@@ -368,12 +368,14 @@ impl<E: Env> Store<E> {
         let (Inner { env, shared, .. }, dir) = (&*self.0, self.dir_of(name)?);
         self.ensure_started()?;
         let identity = TopicPartition::NAMED;
-        let (log, _) = match Log::open_verified(env, &dir, identity, config, shared, expected).await
+        let (log, recovered) =
+            match Log::open_verified(env, &dir, identity, config, shared, expected).await {
+                Ok(opened) => opened,
+                Err(source) => return Err(StoreError::Open { dir, source }),
+            };
+        if recovered.has_cut_copy
+            && let Err(source) = log.finish_exact_cut().await
         {
-            Ok(opened) => opened,
-            Err(source) => return Err(StoreError::Open { dir, source }),
-        };
-        if let Err(source) = log.finish_exact_cut().await {
             // The next opening tries again.
             let _ = log.close().await;
             return Err(StoreError::Open { dir, source });

@@ -37,6 +37,11 @@ fn parse_copy_name(name: &str) -> Option<Offset> {
     name.strip_suffix(SUFFIX)?.parse().ok().and_then(Offset::from_wire)
 }
 
+/// Whether a file is such a copy, or was to become one.
+pub(super) fn is_cut_copy(name: &str) -> bool {
+    parse_copy_name(name.strip_suffix(TEMPORARY).unwrap_or(name)).is_some()
+}
+
 impl<E: Env> Log<E> {
     /// Removes the records from `offset` on, even if that lies inside a batch. Otherwise like [`Log::truncate_to`]. Until
     /// it returns, readers may miss the records of that batch. Only a log that a [`Store`](crate::Store) opens by its

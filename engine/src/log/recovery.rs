@@ -26,6 +26,7 @@ use self::gaps::{Audit, SegmentFile, unless_unreadable};
 use self::observe::Suspect;
 use super::cursor::{Cursor, Step};
 use super::damage::Damage;
+use super::exact_cut::is_cut_copy;
 use super::holes::Holes;
 use super::index_file::{SCAN_BYTES_MAX, Scans};
 use super::start_marker::{marked_start, remove_markers};
@@ -117,6 +118,8 @@ pub struct Recovered {
     pub case: Option<Case>,
     /// No log was there; an empty one was created.
     pub created: bool,
+    /// A [truncation within a batch](Log::truncate_exactly) has left a file.
+    pub has_cut_copy: bool,
 }
 
 /// Everything that scanning rebuilds.
@@ -245,6 +248,7 @@ impl<E: Env> Log<E> {
             (scan.start, scan.was_cut) = (Offset::new(facts.log_start), facts.cut);
         }
         let (damage, mut marked_start) = (Damage::of(&entries), marked_start(&entries));
+        scan.recovered.has_cut_copy = entries.iter().any(|it| is_cut_copy(&it.name));
         scan.find_segments(entries).await?;
         let verifies = expected.is_some() && !is_active(Mutant::IgnoreLostFiles);
         if verifies {
