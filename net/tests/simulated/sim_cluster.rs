@@ -43,6 +43,7 @@ use std::fmt::Debug;
 
 use engine::env::sim::seeds;
 use engine::mutants::is_active;
+use lost_files::Harm;
 pub use parts::*;
 use surroundings::Surroundings;
 use world::{World, run, run_world};
@@ -177,7 +178,7 @@ fn tier_mutants_are_caught() {
 }
 
 fn with_lost_files() -> Setup {
-    Setup { lost_files: true, settings: &[("log.roll.ms", "300")], ..Setup::default() }
+    Setup { lost_files: &Harm::PARTIAL, settings: &[("log.roll.ms", "300")], ..Setup::default() }
 }
 
 #[test]
@@ -186,9 +187,20 @@ fn lost_files_harm_no_other_replica() {
     assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
 }
 
+fn with_lost_directories() -> Setup {
+    Setup { lost_files: &[Harm::DirectoryRemoved], ..Setup::default() }
+}
+
+#[test]
+fn lost_directories_harm_no_other_replica() {
+    let runs = run_seeds(with_lost_directories(), 2, &[]);
+    assert_mean(&runs, "records acknowledged", 30.0, |run| Some(run.acked));
+}
+
 #[test]
 fn lost_file_mutants_are_caught() {
     catch(with_lost_files(), &[engine::log::Mutant::IgnoreLostFiles]);
+    catch(with_lost_directories(), &[engine::log::Mutant::TakeGoneForNew]);
 }
 
 fn with_lasting_faults() -> Setup {
@@ -437,7 +449,6 @@ fn replication_mutants_are_caught() {
     catch(Setup::default(), &known);
     let deleting = Setup { deletions: true, ..Setup::default() };
     catch(deleting, &[DeletesAlone]);
-    catch(Setup::default(), &[engine::log::Mutant::TakeGoneForNew]);
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn remove_inventory(world: &World, id: TopicPartition) {
 
 #[test]
 fn an_incomplete_replica_is_rebuilt_before_it_leads() {
-    for (harm, seed) in Harm::ALL.into_iter().zip(0..) {
+    for (harm, seed) in Harm::PARTIAL.into_iter().zip(0..) {
         let world = World::new(seed, |_| ());
         world.sim.run_until(async {
             let (id, backups) = fill(&world, &BROKERS).await;
@@ -105,7 +105,7 @@ fn a_flipped_leader_epoch_is_noticed_without_a_checkpoint() {
 fn an_only_replica_serves_the_rest_and_reuses_no_offset() {
     let kept: [&[u64]; 6] =
         [&[1, 2, 3, 4], &[0, 1, 3, 4], &[0, 1, 2, 3], &[0, 1, 3, 4], &[0, 1, 2, 3], &[0, 1]];
-    for (harm, kept) in Harm::ALL.into_iter().zip(kept) {
+    for (harm, kept) in Harm::PARTIAL.into_iter().zip(kept) {
         let world = World::new(1, |_| ());
         world.sim.run_until(async {
             let (id, backups) = fill(&world, &[VICTIM]).await;

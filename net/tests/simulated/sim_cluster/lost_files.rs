@@ -36,10 +36,12 @@ pub enum Harm {
     MiddleShortened,
     NewestShortened,
     OlderCopy,
+    DirectoryRemoved,
 }
 
 impl Harm {
-    pub const ALL: [Harm; 6] = [
+    /// Those that leave a part of the log.
+    pub const PARTIAL: [Harm; 6] = [
         Harm::OldestRemoved,
         Harm::MiddleRemoved,
         Harm::NewestRemoved,
@@ -50,6 +52,10 @@ impl Harm {
 
     /// Harms the directory of which `older` is a backup. The node's process must have ended.
     pub fn apply(self, node: &Node, older: &Backup) {
+        if self == Harm::DirectoryRemoved {
+            assert!(node.disk().orphan(&older.dir));
+            return node.end(End::Kill);
+        }
         let mut files = Backup::of(node, &older.dir).files;
         let env = node.env();
         if self == Harm::OlderCopy {
@@ -83,7 +89,7 @@ impl Harm {
 impl World {
     /// Stops the broker that also gets emptied, and harms each of its replicas. Where the quorum can spare the other
     /// brokers, it is the last to stop and the first to start, and so is elected. Later faults hit the rebuild.
-    pub async fn lose_files(&self) {
+    pub async fn lose_files(&self, harms: &[Harm]) {
         let victim = self.machines.last().expect("there are some");
         self.pause(300, 600).await;
         let mut backups = Vec::new();
@@ -111,7 +117,7 @@ impl World {
         for (id, backup) in backups.iter().filter(|(_, backup)| !backup.files.is_empty()) {
             let known = image.partition(id.topic, id.partition).expect("topics stay");
             if known.isr.iter().chain(&*known.elr).any(|one| *one != BrokerId(victim.id)) {
-                let harm = Harm::ALL[self.random.below(Harm::ALL.len() as u64) as usize];
+                let harm = harms[self.random.below(harms.len() as u64) as usize];
                 self.event(&victim.name(), format_args!("{id}: {harm:?}"));
                 harm.apply(&victim.node, backup);
             }

@@ -115,8 +115,8 @@ pub struct Setup {
     pub shards_move: bool,
     /// Disks have setbacks instead of failures. No seed draws that.
     pub setbacks: bool,
-    /// A broker loses files of its partitions before the other faults begin. No seed draws that.
-    pub lost_files: bool,
+    /// A broker loses files of its partitions in one of these ways, before the other faults begin. No seed draws that.
+    pub lost_files: &'static [lost_files::Harm],
     /// Faults that last until the cluster has healed itself come first, and others only on some seeds. No seed draws that.
     pub lasting: bool,
     /// Thirty brokers stand in three racks, and one rack is lost before any other fault. No seed draws that.

@@ -32,6 +32,7 @@ use super::intruder::Intruder;
 use super::ledger::Ledger;
 use super::line::{Client, Come, gone};
 use super::link::Link;
+use super::lost_files::Harm;
 use super::machine::{CLIENT_PORT, CONTROL_PORT, Machine, Numbers, Role};
 use super::operator::{self, Operator};
 use super::oracle::{Broken, Invariant, Kept, Oracle, Place, broken};
@@ -145,7 +146,7 @@ pub struct World {
     pub intruder: Option<Intruder>,
     /// The faults and restarts so far, one a line.
     faults: RefCell<String>,
-    loses_files: bool,
+    harms: &'static [Harm],
     has_lasting_faults: bool,
     loses_rack: bool,
     surroundings: Option<Surroundings>,
@@ -286,7 +287,7 @@ impl World {
             replacements: setup.replacements,
             intruder: is_secure.then(|| Intruder::new(sim.node())),
             faults: RefCell::default(),
-            loses_files: setup.lost_files,
+            harms: setup.lost_files,
             has_lasting_faults: setup.lasting,
             loses_rack: setup.racks,
             surroundings: setup.surroundings,
@@ -413,8 +414,8 @@ impl World {
         if let Some(intruder) = &self.intruder {
             intruder.begin(self, &finish);
         }
-        if self.loses_files {
-            self.lose_files().await;
+        if !self.harms.is_empty() {
+            self.lose_files(self.harms).await;
         }
         let mut has_faults = true;
         if self.loses_rack {
