@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use nix::sys::statfs::{self, FsType};
 use nix::sys::statvfs::fstatvfs;
 
+use super::direct::Reopened;
 use super::pools::SharedDevice;
 use super::quota::{AT_ONCE_MAX, Quota};
 use super::space_of;
@@ -57,6 +58,7 @@ pub(super) struct Device {
     pub write_backs: Arc<()>,
     /// The same for read-ahead.
     pub prefetches: Arc<()>,
+    pub reopened: Reopened,
     /// Absent for files outside of all log directories.
     pub mount: OnceCell<Arc<Mount>>,
 }
@@ -84,6 +86,7 @@ impl Device {
             metadata: metadata.at_most(METADATA_CALLS_MAX),
             write_backs: Arc::default(),
             prefetches: Arc::default(),
+            reopened: Reopened::default(),
             mount: OnceCell::new(),
         }
     }

@@ -1,9 +1,11 @@
 //! Reads past the page cache while their device does not sync. They go through the shard's ring.
 
+use std::cell::RefCell;
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::device::Device;
 use super::file::has_not_run;
@@ -13,13 +15,33 @@ use crate::env::read_buffer::ReadBuffer;
 use crate::env::{BLOCK_ALIGN, Env, Slice};
 use crate::wait::SemaphorePermit;
 
+/// The direct descriptor of the file that a shard has last read on a device. The reader of a backlog comes back for it.
+#[derive(Default)]
+pub(super) struct Reopened(RefCell<Option<(Weak<Descriptor>, Arc<File>)>>);
+
+impl Reopened {
+    fn of(&self, file: &Arc<Descriptor>) -> Option<Arc<File>> {
+        let mut last = self.0.borrow_mut();
+        last.take_if(|(of, _)| of.as_ptr() != Arc::as_ptr(file));
+        if last.is_none() {
+            *last = Some((Arc::downgrade(file), paced::reopen_direct(file)?.into()));
+        }
+        last.as_ref().map(|(_, direct)| direct.clone())
+    }
+
+    /// Closes the descriptor if it is that of `file`, which must still be open.
+    pub(super) fn forget(&self, file: &Arc<Descriptor>) {
+        self.0.borrow_mut().take_if(|(of, _)| of.as_ptr() == Arc::as_ptr(file));
+    }
+}
+
 /// A read that has its descriptor and its memory.
 pub(super) struct DirectRead {
     env: RealEnv,
     device: Rc<Device>,
     /// It keeps the close of the direct descriptor from being the last one, which may wait for the device.
     file: Arc<Descriptor>,
-    direct: std::fs::File,
+    direct: Arc<File>,
     range: Range<u64>,
     buffer: ReadBuffer,
 }
@@ -34,7 +56,7 @@ impl DirectRead {
         range: Range<u64>,
         buffer: ReadBuffer,
     ) -> Option<DirectRead> {
-        let direct = device.is_local().then(|| paced::reopen_direct(file))??;
+        let direct = device.is_local().then(|| device.reopened.of(file))??;
         let (env, device, file) = (env.clone(), device.clone(), file.clone());
         Some(DirectRead { env, device, file, direct, range, buffer })
     }
@@ -71,4 +93,24 @@ impl DirectRead {
         }
         Ok(Slice::of_direct_read(buffer, skip.min(done)..done.min(skip + len)))
     }
+}
+
+#[test]
+fn a_direct_descriptor_serves_its_own_file_until_that_is_forgotten() {
+    use std::os::unix::fs::MetadataExt;
+    let dir = std::env::current_exe().unwrap().with_file_name("");
+    let threads = Arc::new(crate::env::pool::Pool::here(1).unwrap());
+    let open =
+        |()| Arc::new(Descriptor::new(tempfile::tempfile_in(&dir).unwrap(), threads.clone()));
+    let ([one, other], reopened) = ([(); 2].map(open), Reopened::default());
+    for file in [&one, &other, &one] {
+        let direct = reopened.of(file).expect("the build directory allows direct I/O");
+        assert_eq!(direct.metadata().unwrap().ino(), file.metadata().unwrap().ino());
+        assert!(Arc::ptr_eq(&direct, &reopened.of(file).unwrap()));
+    }
+    let direct = Arc::downgrade(&reopened.of(&one).unwrap());
+    reopened.forget(&other);
+    assert_eq!(direct.strong_count(), 1);
+    reopened.forget(&one);
+    assert_eq!(direct.strong_count(), 0);
 }

@@ -130,6 +130,14 @@ impl RealFile {
         Some(Pacer { scheduler, origin: self.env.0.startup.origin })
     }
 
+    /// Whether the page cache has all of a range.
+    fn is_cached(&self, range: &Range<u64>) -> bool {
+        match self.device.is_local() {
+            true => syscalls::is_cached_locally(&self.file, range),
+            false => syscalls::is_cached(&self.file, range),
+        }
+    }
+
     /// Runs a call that may wait for the device on one of its threads.
     async fn spawn_blocking<T: Send + 'static>(
         &self,
@@ -253,7 +261,7 @@ impl RealFile {
 
     /// Reads past the page cache, unless that has the range or the file system refuses.
     async fn read_direct(&self, range: Range<u64>) -> io::Result<Option<Slice>> {
-        if range.is_empty() || syscalls::is_cached(&self.file, &range) {
+        if range.is_empty() || self.is_cached(&range) {
             return Ok(None);
         }
         let permit = self.device.reads.take(self.env.now()).await;
@@ -275,7 +283,7 @@ impl RealFile {
         on_miss: impl Fn(),
     ) -> io::Result<Slice> {
         let _permit = self.device.reads.take(self.env.now()).await;
-        let is_miss = !syscalls::is_cached(&self.file, &(pos..pos + len as u64));
+        let is_miss = !self.is_cached(&(pos..pos + len as u64));
         if is_miss {
             on_miss();
         }
@@ -314,6 +322,7 @@ impl RealFile {
 
 impl Drop for RealFile {
     fn drop(&mut self) {
+        self.device.reopened.forget(&self.file);
         if Arc::strong_count(&self.file) > 1 {
             // It fails only while the thread ends.
             let _ = PINNED.try_with(|pinned| {
@@ -361,7 +370,7 @@ impl env::File for RealFile {
     }
 
     fn cached(&self, range: Range<u64>, gone: &Gone) -> Option<Piece> {
-        (PINNED.with_borrow_mut(count_open) < PINNED_MAX && syscalls::is_cached(&self.file, &range))
+        (PINNED.with_borrow_mut(count_open) < PINNED_MAX && self.is_cached(&range))
             .then(|| Piece::File(Region { file: self.file.clone(), gone: gone.clone(), range }))
     }
 
@@ -482,7 +491,7 @@ impl env::File for RealFile {
             Some(pacer) => pacer.reads_directly(),
             None => caching == Caching::Bypass,
         };
-        if !bypasses || syscalls::is_cached(&self.file, &range) {
+        if !bypasses || self.is_cached(&range) {
             return None;
         }
         // It takes no permit, which it would hold until its reader comes. The pool bounds these reads.

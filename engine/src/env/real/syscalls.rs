@@ -231,20 +231,34 @@ fn page_bytes() -> u64 {
 
 /// Whether the page cache has all of a range. Never waits.
 pub(super) fn is_cached(file: &File, range: &Range<u64>) -> bool {
+    // On overlayfs `cachestat` sees no page.
+    has_all(file, range, cached_pages(file, range).filter(|pages| *pages > 0))
+}
+
+/// [`is_cached`] on a file system that keeps its own pages. A miss takes one system call there.
+pub(super) fn is_cached_locally(file: &File, range: &Range<u64>) -> bool {
+    has_all(file, range, cached_pages(file, range))
+}
+
+fn has_all(file: &File, range: &Range<u64>, pages: Option<u64>) -> bool {
+    match pages {
+        Some(pages) => pages == range.end.div_ceil(page_bytes()) - range.start / page_bytes(),
+        None => is_resident(file, range),
+    }
+}
+
+/// `None` before Linux 6.5, and under older seccomp profiles.
+fn cached_pages(file: &File, range: &Range<u64>) -> Option<u64> {
     /// The number of `cachestat(2)` on x86-64, Arm and RISC-V.
     const CACHESTAT: libc::c_long = 451;
     let asked = [range.start, range.end - range.start];
     let mut counts = [0u64; 5];
     // SAFETY: the arrays have the layouts of `cachestat_range` and `cachestat`, and outlive the call.
     let done = unsafe { libc::syscall(CACHESTAT, file.as_raw_fd(), &asked, &mut counts, 0) };
-    match (done, counts[0]) {
-        (0, pages @ 1..) => pages == range.end.div_ceil(page_bytes()) - range.start / page_bytes(),
-        // Linux before 6.5 lacks the call, older seccomp profiles forbid it, and on overlayfs it sees no page.
-        _ => is_resident(file, range),
-    }
+    (done == 0).then_some(counts[0])
 }
 
-/// The same by `mincore(2)`, which takes three system calls.
+/// Whether the page cache has all of a range, by `mincore(2)`. That takes three system calls.
 fn is_resident(file: &File, range: &Range<u64>) -> bool {
     let start = range.start - range.start % page_bytes();
     let len = (range.end - start) as usize;

@@ -21,7 +21,7 @@ use crate::wait::SemaphorePermit;
 type Target = (Arc<Descriptor>, Option<SemaphorePermit>);
 
 /// The memory of a direct read, its direct descriptor with the one that it was made from, and its permit.
-type DirectResources = (ReadBuffer, (File, Arc<Descriptor>), Option<SemaphorePermit>);
+type DirectResources = (ReadBuffer, (Arc<File>, Arc<Descriptor>), Option<SemaphorePermit>);
 
 impl Ring {
     /// Reads at most `len` bytes at `pos` into the start of the buffer. If it `may_sleep`, a worker submits it.
