@@ -378,6 +378,10 @@ pub trait Env: Clone + 'static {
     fn create_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
     /// Entries of a directory, sorted by name.
     fn list(&self, path: &Path) -> impl Future<Output = io::Result<Vec<Entry>>>;
+    /// The names of [`Env::list`], in any order. A real disk need not look at each file for them.
+    fn names(&self, path: &Path) -> impl Future<Output = io::Result<Vec<String>>> {
+        async { Ok(self.list(path).await?.into_iter().map(|entry| entry.name).collect()) }
+    }
     /// When a file was last written to, by this machine's clock.
     fn modified(&self, path: &Path) -> impl Future<Output = io::Result<Timestamp>>;
     /// Renames a file or directory, replacing a file that has the new name.

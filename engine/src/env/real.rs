@@ -340,6 +340,13 @@ impl Env for RealEnv {
         self.on_path(path, entries).await
     }
 
+    async fn names(&self, path: &Path) -> io::Result<Vec<String>> {
+        let name = |entry: fs::DirEntry| entry.file_name().into_string().ok();
+        let names =
+            move |path| fs::read_dir(path)?.filter_map(|it| it.map(name).transpose()).collect();
+        self.on_path(path, names).await
+    }
+
     async fn modified(&self, path: &Path) -> io::Result<Timestamp> {
         Ok(millis(self.on_path(path, fs::metadata).await?.modified()?))
     }

@@ -20,18 +20,18 @@ fn path(dir: &Path, start: Offset) -> PathBuf {
     dir.join(format!("{:020}{SUFFIX}", start.value()))
 }
 
-fn parse(file: &Entry) -> Option<Offset> {
-    file.name.strip_suffix(SUFFIX)?.parse().ok().and_then(Offset::from_wire)
+fn parse(name: &str) -> Option<Offset> {
+    name.strip_suffix(SUFFIX)?.parse().ok().and_then(Offset::from_wire)
 }
 
 /// The start that the markers among a log's files give it; 0 without one.
 pub(super) fn marked_start(files: &[Entry]) -> Offset {
-    files.iter().filter_map(parse).max().unwrap_or(Offset::ZERO)
+    files.iter().filter_map(|file| parse(&file.name)).max().unwrap_or(Offset::ZERO)
 }
 
 /// Removes all markers of the log in `dir`. They may come back until the directory is synced.
 pub(super) async fn remove_markers<E: Env>(env: &E, dir: &Path) -> io::Result<()> {
-    for start in env.list(dir).await?.iter().filter_map(parse) {
+    for start in env.names(dir).await?.iter().filter_map(|name| parse(name)) {
         env.remove_if_there(&path(dir, start)).await?;
     }
     Ok(())
