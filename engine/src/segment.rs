@@ -286,8 +286,10 @@ impl<E: Env> Segment<E> {
         self.checked.forget();
         if !self.touched.replace(false) && !self.replaced.get() && !self.dirty.get() {
             self.close();
-            *self.index.borrow_mut() = None;
-            self.indexed.set(0);
+            // An index without entries frees nothing, and its rebuild would read the file.
+            if self.index.borrow_mut().take_if(|index| !index.is_inline()).is_some() {
+                self.indexed.set(0);
+            }
             if matches!(*self.gaps.borrow(), KnownGaps::Saved(_)) {
                 self.gaps.replace(KnownGaps::Unloaded);
             }

@@ -210,6 +210,11 @@ impl Index {
         self.ended.since(from)
     }
 
+    /// Whether it has no entry, marker or damaged place.
+    pub(crate) fn is_inline(&self) -> bool {
+        self.entries.is_empty() && self.ended.len() == 0 && self.skipped.is_empty()
+    }
+
     /// Whether the segment must end, because it has [`MARKERS_MAX`] markers.
     pub(crate) fn is_full(&self) -> bool {
         self.ended.len() >= MARKERS_MAX

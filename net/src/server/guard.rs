@@ -247,7 +247,7 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
 }
 
 /// Fits the logs' open files to the connections. Logs that were created after the connections had taken their descriptors must
-/// share fewer. Readers borrow half of those that connections do not use, so the other half covers a surge until the next call.
+/// share fewer. Readers borrow three quarters of those that connections do not use. The rest covers a surge until the next call.
 pub(super) fn leave_descriptors<E: NetEnv>(shard: &Shard<E>) {
     let (options, dirs) = (shard.options(), shard.stores.dirs.all.len());
     let (all, held) = (options.sizing.descriptors(), options.pools.clients.held());
@@ -257,7 +257,7 @@ pub(super) fn leave_descriptors<E: NetEnv>(shard: &Shard<E>) {
             false => usize::MAX,
         };
     let lent =
-        options.sizing.connections_max.saturating_sub(held) / 2 / shard.routes.width() / dirs;
+        options.sizing.connections_max.saturating_sub(held) / 4 * 3 / shard.routes.width() / dirs;
     for logs in (0..dirs).map(|at| shard.stores.shared(at)) {
         logs.limit_written_files(shard.env(), left);
         logs.lend_to_readers(shard.env(), lent);
