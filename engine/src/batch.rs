@@ -37,8 +37,8 @@ mod reused;
 pub use build::{BatchBuilder, BatchFull, EndMarker, Marker, NewRecord, RecordHeader};
 pub use check::{
     BatchError, Checked, Depth, GZIP_IN_TURN_BYTES_MAX, IN_TURN_BYTES_MAX, IN_TURN_RECORDS_MAX,
-    NotTaken, OwnedBatch, PLAIN_IN_TURN_BYTES_MAX, Rules, TimestampRule, check, check_trusted,
-    check_within, named_max,
+    NotTaken, OwnedBatch, PLAIN_IN_TURN_BYTES_MAX, Rules, TimestampRule, check, check_keeping,
+    check_trusted, check_within, named_max,
 };
 pub use compress::{Compression, ZSTD_WINDOW_LOG_MAX};
 pub(crate) use prune::empty_at;

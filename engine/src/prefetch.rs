@@ -5,10 +5,22 @@
 
 #![allow(unsafe_code)]
 
+use std::collections::VecDeque;
+
 /// Bytes of a cache line.
 const LINE_BYTES: usize = 64;
 /// Most items of one round. Their lines stay in the second-level cache until they are used.
 pub const ROUND_ITEMS_MAX: usize = 32;
+
+/// Takes each item from `items` some steps before it gives that on. The loads that making it has begun overlap meanwhile.
+pub(crate) fn ahead<I: Iterator>(items: I) -> impl Iterator<Item = I::Item> {
+    const STEPS: usize = 16;
+    let (mut items, mut made) = (items.fuse(), VecDeque::with_capacity(STEPS));
+    std::iter::from_fn(move || {
+        made.extend(items.by_ref().take(STEPS - made.len()));
+        made.pop_front()
+    })
+}
 
 /// Begins to load `bytes` from `start` on. The address need not be valid.
 #[inline]

@@ -259,13 +259,29 @@ impl<'a> Checked<'a> {
     where
         'a: 'b,
     {
+        self.recompressed_from(&[], how, rules, into)
+    }
+
+    /// [`Checked::recompressed`] with the `records` that [`check_keeping`] has kept of this batch.
+    pub fn recompressed_from<'b>(
+        &self,
+        records: &[u8],
+        how: Compression,
+        rules: &Rules,
+        into: &'b mut Vec<u8>,
+    ) -> Result<Checked<'b>, BatchError>
+    where
+        'a: 'b,
+    {
         let codec = self.attributes().codec().expect("the header was checked");
         if codec == how.codec {
             return Ok(*self);
         }
         let undecodable = |_| BatchError::Undecodable(codec);
         let most = rules.batch_bytes_max as usize;
-        self.batch.write_as(how, rules.decompressed_bytes_max, most, into).map_err(undecodable)?;
+        self.batch
+            .write_as(how, records, rules.decompressed_bytes_max, most, into)
+            .map_err(undecodable)?;
         if into.len() > most {
             return Err(BatchError::TooLarge { size: into.len(), max: rules.batch_bytes_max });
         }
@@ -361,12 +377,22 @@ pub fn check_within<'a>(
     rules: &Rules,
     inflatable: &mut u64,
 ) -> Result<Checked<'a>, BatchError> {
+    check_keeping(bytes, rules, inflatable, None)
+}
+
+/// [`check_within`] that appends the records to `kept` if it decompresses them.
+pub fn check_keeping<'a>(
+    bytes: &'a [u8],
+    rules: &Rules,
+    inflatable: &mut u64,
+    kept: Option<&mut Vec<u8>>,
+) -> Result<Checked<'a>, BatchError> {
     let batch = one_batch(bytes)?;
     check_header(&batch, rules)?;
     let kind = rules.timestamps.kind;
     let max_timestamp = match rules.depth {
         Depth::Header => batch.max_timestamp(),
-        Depth::Records => check_records(&batch, rules, inflatable)?,
+        Depth::Records => check_records(&batch, rules, inflatable, kept)?,
     };
     let stored = match kind {
         TimestampType::CreateTime => max_timestamp,
@@ -464,6 +490,7 @@ fn check_records(
     batch: &Batch<'_>,
     rules: &Rules,
     inflatable: &mut u64,
+    kept: Option<&mut Vec<u8>>,
 ) -> Result<Timestamp, BatchError> {
     let mut max = Timestamp::NONE;
     let mut fault = None;
@@ -491,7 +518,7 @@ fn check_records(
         Codec::None => walk(&mut Strict(&mut Cursor::new(batch.payload())), batch, each),
         _ => {
             let max = rules.decompressed_bytes_max.min(*inflatable);
-            match Inflate::new(codec, batch.payload(), max) {
+            match Inflate::new(codec, batch.payload(), max).map(|it| it.copying_to(kept)) {
                 Ok(mut source) => {
                     let walked = walk(&mut Strict(&mut source), batch, each);
                     *inflatable -= max - source.left();

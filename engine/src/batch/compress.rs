@@ -23,6 +23,17 @@ pub struct Compression {
     pub level: Option<i32>,
 }
 
+impl Compression {
+    /// The most bytes of records that it compresses within a few milliseconds, whatever they are.
+    pub fn in_turn_bytes_max(self) -> u64 {
+        match (self.codec, self.level) {
+            (Codec::None | Codec::Snappy, _) | (Codec::Lz4, None) => 256 << 10,
+            (Codec::Zstd, None | Some(..=zstd::DEFAULT_COMPRESSION_LEVEL)) => 128 << 10,
+            _ => 16 << 10,
+        }
+    }
+}
+
 impl From<Codec> for Compression {
     fn from(codec: Codec) -> Compression {
         Compression { codec, level: None }
@@ -55,6 +66,8 @@ pub(super) struct Inflate<'a> {
     passed: u64,
     /// How many more bytes may come out.
     left: u64,
+    /// See [`Inflate::copying_to`].
+    copy: Option<&'a mut Vec<u8>>,
 }
 
 #[allow(clippy::large_enum_variant)] // one at a time, on the stack
@@ -82,7 +95,12 @@ impl<'a> Inflate<'a> {
             Codec::Zstd => Decoder::Zstd(ZstdReader::new(bytes).ok_or(RecordFault::Undecodable)?),
         };
         let window = Window::take();
-        Ok(Inflate { decoder, window, from: 0, to: 0, passed: 0, left: out_bytes_max })
+        Ok(Inflate { decoder, window, from: 0, to: 0, passed: 0, left: out_bytes_max, copy: None })
+    }
+
+    /// Also appends all that it decompresses to `copy`.
+    pub(super) fn copying_to(self, copy: Option<&'a mut Vec<u8>>) -> Inflate<'a> {
+        Inflate { copy, ..self }
     }
 
     /// How many more bytes may come out: none where there were more than allowed.
@@ -128,6 +146,9 @@ impl<'a> Inflate<'a> {
                 self.left = left.unwrap_or(0);
                 if left.is_none() {
                     return Err(RecordFault::Bomb);
+                }
+                if let Some(copy) = &mut self.copy {
+                    copy.extend_from_slice(&self.window[..count]);
                 }
                 self.passed += self.to as u64;
                 (self.from, self.to) = (0, count);
@@ -193,9 +214,9 @@ pub(super) fn deflate(
         Codec::Zstd => {
             let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL).min(ZSTD_LEVEL_MAX);
             let mut encoder = zstd::stream::Encoder::new(out, level)?;
-            encoder.set_pledged_src_size(
-                Some(bytes.len() as u64).filter(|it| *it > UNSIZED_BYTES_MAX),
-            )?;
+            // With the size, zstd clears tables of that size and not of its largest window.
+            encoder.set_pledged_src_size(Some(bytes.len() as u64))?;
+            encoder.include_contentsize(bytes.len() as u64 > UNSIZED_BYTES_MAX)?;
             encoder.write_all(bytes)?;
             encoder.finish()?;
         }

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::crc::crc32c;
 use crate::ids::{LeaderEpoch, Offset};
+use crate::prefetch::ahead;
 use crate::time::Timestamp;
 
 /// Most bytes that a batch of the log may decompress to while it is looked into.
@@ -92,21 +93,25 @@ impl Batch<'_> {
     /// The batch with the records for which `keep` holds. A batch without a delete horizon gets
     /// `horizon` if tombstones remain in it, or if `marker` says that it holds the marker of a
     /// transaction with no records left.
-    pub fn prune<'s>(
+    ///
+    /// `prepare` sees each record a little earlier, so that it can [load](crate::prefetch) what `keep` needs.
+    pub fn prune<'s, T>(
         &self,
         scratch: &'s mut Scratch,
         horizon: Option<Timestamp>,
         marker: bool,
-        mut keep: impl FnMut(&Record<'_>) -> bool,
+        prepare: impl Fn(&Record<'_>) -> T,
+        mut keep: impl FnMut(&Record<'_>, T) -> bool,
     ) -> Result<Pruned<'s>, RecordFault> {
         let Scratch { inflated_max, inflated, kept, body, batch } = scratch;
         kept.clear();
         let mut found =
             Found { count: 0, gone: 0, tombstone: false, max_timestamp: Timestamp::NONE };
         let mut records = self.records(inflated, *inflated_max)?;
-        while let Some(record) = records.next_with_bytes() {
-            let (record, bytes) = record?;
-            if !keep(&record) {
+        let records = std::iter::from_fn(|| records.next_with_bytes());
+        for record in ahead(records.map(|it| it.map(|(it, bytes)| (prepare(&it), it, bytes)))) {
+            let (prepared, record, bytes) = record?;
+            if !keep(&record, prepared) {
                 found.gone += 1;
                 continue;
             }
@@ -134,14 +139,17 @@ impl Batch<'_> {
     /// The same batch without compression.
     pub fn decompressed(&self) -> Result<Vec<u8>, RecordFault> {
         let mut plain = Vec::new();
-        self.write_as(Codec::None.into(), STORED_BYTES_MAX, usize::MAX, &mut plain).map(|()| plain)
+        self.write_as(Codec::None.into(), &[], STORED_BYTES_MAX, usize::MAX, &mut plain)
+            .map(|()| plain)
     }
 
     /// Writes the batch with this compression. Fails if the records decompress to more than
     /// `decompressed_bytes_max`. Stops if the new batch grows longer than `batch_bytes_max`.
+    /// `known` has its decompressed records, or is empty.
     pub(super) fn write_as(
         &self,
         how: Compression,
+        known: &[u8],
         decompressed_bytes_max: u64,
         batch_bytes_max: usize,
         out: &mut Vec<u8>,
@@ -150,6 +158,7 @@ impl Batch<'_> {
         let mut inflated = Vec::new();
         let records = match codec {
             Codec::None => self.payload(),
+            _ if !known.is_empty() => known,
             _ => {
                 let mut source = Inflate::new(codec, self.payload(), decompressed_bytes_max)?;
                 source.read_all(&mut inflated)?;

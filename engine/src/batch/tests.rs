@@ -295,6 +295,27 @@ fn a_batch_that_owns_its_bytes_is_compressed_as_the_topic_says() {
 }
 
 #[test]
+fn the_records_that_a_check_has_kept_give_the_same_batch() {
+    let mut builder = BatchBuilder::new(u32::MAX);
+    // They take several windows.
+    (0..9_000).for_each(|at| builder.push(&record(format!("value {at}").as_bytes())).unwrap());
+    let (plain, rules) = (builder.build().unwrap(), Rules { batch_bytes_max: u32::MAX, ..rules() });
+    for (from, to) in Codec::ALL.into_iter().flat_map(|from| Codec::ALL.map(|to| (from, to))) {
+        let [mut sent, mut kept, mut once, mut twice] = Default::default();
+        let checked = check(&plain, &rules).unwrap();
+        let sent = checked.recompressed(from.into(), &rules, &mut sent).unwrap().bytes();
+        let checked = check_keeping(sent, &rules, &mut { u64::MAX }, Some(&mut kept)).unwrap();
+        assert_eq!(kept, if from == Codec::None { &[][..] } else { &plain[HEADER_BYTES..] });
+        let once = checked.recompressed_from(&kept, to.into(), &rules, &mut once).unwrap();
+        let twice = checked.recompressed(to.into(), &rules, &mut twice).unwrap();
+        assert!(
+            once.bytes() == twice.bytes() && check(once.bytes(), &rules).is_ok(),
+            "{from:?} {to:?}"
+        );
+    }
+}
+
+#[test]
 fn compressing_ends_where_the_batch_is_too_large() {
     let mut noise: u32 = 1;
     let mut letter = || {

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::aborts::Aborts;
-use super::map::{KeyMap, MapFull};
+use super::map::{Digest, KeyMap, MapFull};
 use crate::batch::{Batch, HEADER_BYTES, Pruned, Record, RecordFault, Scratch, empty_of};
 use crate::ids::{LeaderEpoch, Offset, ProducerId};
+use crate::prefetch::ROUND_ITEMS_MAX;
 pub(crate) use crate::producers::LastWritten;
 use crate::time::Timestamp;
 
@@ -167,12 +168,13 @@ impl Filter {
             return Ok(without(stays));
         }
         let (map, control) = (&self.map, batch.attributes().is_control());
-        let keep = |record: &Record<'_>| {
-            control || self.keeps_keyless && record.key.is_none() || stays_in(map, record, due)
+        let digest = |record: &Record<'_>| record.key.map(|key| map.digest(key));
+        let keep = |record: &Record<'_>, key| {
+            control || self.keeps_keyless && record.key.is_none() || stays_in(map, record, key, due)
         };
         // A tombstone beyond the map has removed nothing yet, so its time must not begin to run.
         let horizon = self.horizon.filter(|_| batch.last_offset() < map.known_to());
-        match batch.prune(scratch, horizon, ended, keep)? {
+        match batch.prune(scratch, horizon, ended, digest, keep)? {
             Pruned::Whole => Ok(Fate::Whole),
             Pruned::Anew(bytes) => Ok(Fate::Anew(bytes.into())),
             Pruned::Nothing => Ok(without(stays)),
@@ -229,12 +231,12 @@ fn is_end_marker(record: &Record<'_>) -> bool {
 }
 
 /// Whether a client's record stays: it is the newest of its key, and not an expired tombstone.
-fn stays_in(map: &KeyMap, record: &Record<'_>, due: bool) -> bool {
+fn stays_in(map: &KeyMap, record: &Record<'_>, key: Option<Digest>, due: bool) -> bool {
     if record.offset >= map.known_to() {
         return true;
     }
     // A record without a key is removed. It was written before the topic was compacted.
-    let Some(key) = record.key else { return false };
+    let Some(key) = key else { return false };
     let newest = map.newest(key).is_none_or(|newest| newest <= record.offset);
     newest && (record.value.is_some() || !due)
 }
@@ -252,13 +254,23 @@ pub(crate) fn learn(
         return Ok(Ok(()));
     }
     if !batch.attributes().is_control() && !aborts.hold(batch) {
-        for record in scratch.records(batch)? {
-            let record = record?;
-            let Some(key) = record.key.filter(|_| record.offset >= from) else { continue };
-            // The offsets in between have no key or no record.
-            map.knows(record.offset);
-            if map.insert(key, record.offset).is_err() {
-                return Ok(Err(MapFull));
+        let (mut records, mut keys) = (scratch.records(batch)?, Vec::new());
+        loop {
+            // The loads of their slots overlap.
+            for record in records.by_ref().take(ROUND_ITEMS_MAX) {
+                keys.push(record.map(|it| (it.offset, it.key.map(|key| map.digest(key)))));
+            }
+            if keys.is_empty() {
+                break;
+            }
+            for key in keys.drain(..) {
+                let (offset, key) = key?;
+                let Some(key) = key.filter(|_| offset >= from) else { continue };
+                // The offsets in between have no key or no record.
+                map.knows(offset);
+                if map.insert(key, offset).is_err() {
+                    return Ok(Err(MapFull));
+                }
             }
         }
     }

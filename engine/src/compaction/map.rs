@@ -9,6 +9,7 @@ use std::hash::Hasher;
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use crate::ids::Offset;
+use crate::prefetch;
 
 /// Bytes that one key takes.
 pub const SLOT_BYTES: usize = size_of::<Slot>();
@@ -22,6 +23,10 @@ const EMPTY: u64 = 0;
 
 /// The digest of a key, and one more than the offset.
 type Slot = [u64; 3];
+
+/// A key, as one map knows it.
+#[derive(Clone, Copy)]
+pub struct Digest([u64; 2]);
 
 /// The map has no room for another key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -77,10 +82,9 @@ impl KeyMap {
         self.known_to = self.known_to.max(to);
     }
 
-    /// Adds a record with `key` at `offset`, which is not below earlier ones. A key that is already
+    /// Adds a record with this key at `offset`, which is not below earlier ones. A key that is already
     /// in the map fits even if the map is full.
-    pub fn insert(&mut self, key: &[u8], offset: Offset) -> Result<(), MapFull> {
-        let digest = self.digest(key);
+    pub fn insert(&mut self, Digest(digest): Digest, offset: Offset) -> Result<(), MapFull> {
         let at = self.find(digest);
         if self.slots[at][2] == EMPTY {
             if self.keys == self.keys_max {
@@ -93,23 +97,30 @@ impl KeyMap {
         Ok(())
     }
 
-    /// The offset of the newest inserted record with `key`.
-    pub fn newest(&self, key: &[u8]) -> Option<Offset> {
-        let above = self.slots[self.find(self.digest(key))][2];
+    /// The offset of the newest inserted record with this key.
+    pub fn newest(&self, Digest(digest): Digest) -> Option<Offset> {
+        let above = self.slots[self.find(digest)][2];
         (above != EMPTY).then(|| Offset::new(above - 1))
     }
 
-    fn digest(&self, key: &[u8]) -> [u64; 2] {
+    /// Also begins to [load](crate::prefetch) the key's slot, which is hardly ever in the processor's cache.
+    pub fn digest(&self, key: &[u8]) -> Digest {
         let mut hasher = self.hasher;
         hasher.write(key);
         let hash = hasher.finish128();
-        [hash.h1, hash.h2]
+        let home = self.slots.as_ptr().wrapping_add(self.home(hash.h1));
+        prefetch::bytes(home.cast(), 2 * SLOT_BYTES);
+        Digest([hash.h1, hash.h2])
+    }
+
+    /// The slot at which the search for a digest begins.
+    fn home(&self, first_half: u64) -> usize {
+        ((u128::from(first_half) * self.slots.len() as u128) >> 64) as usize
     }
 
     /// The slot of a digest, or the empty one where it belongs. There is one: not all are used.
     fn find(&self, digest: [u64; 2]) -> usize {
-        let count = self.slots.len();
-        let mut at = ((u128::from(digest[0]) * count as u128) >> 64) as usize;
+        let (count, mut at) = (self.slots.len(), self.home(digest[0]));
         loop {
             let slot = &self.slots[at];
             if slot[2] == EMPTY || slot[..2] == digest {
@@ -135,14 +146,14 @@ mod tests {
         let mut expected = BTreeMap::new();
         for offset in 5..5_000u64 {
             let key = (offset * 7919 % 1_000).to_be_bytes();
-            map.insert(&key, Offset::new(offset)).unwrap();
+            map.insert(map.digest(&key), Offset::new(offset)).unwrap();
             expected.insert(key, Offset::new(offset));
         }
         assert_eq!(map.len(), 1_000);
         for (key, offset) in expected {
-            assert_eq!(map.newest(&key), Some(offset));
+            assert_eq!(map.newest(map.digest(&key)), Some(offset));
         }
-        assert_eq!(map.newest(b"another"), None);
+        assert_eq!(map.newest(map.digest(b"another")), None);
         assert_eq!(map.known_to(), Offset::new(5_000));
     }
 
@@ -151,14 +162,15 @@ mod tests {
         let mut map = map(10 * SLOT_BYTES);
         assert_eq!(map.known_to(), Offset::new(5), "nothing was told");
         let mut offset = 5;
-        while map.insert(&u64::to_be_bytes(offset), Offset::new(offset)).is_ok() {
+        while map.insert(map.digest(&u64::to_be_bytes(offset)), Offset::new(offset)).is_ok() {
             offset += 1;
         }
         assert_eq!((map.len(), offset), (9, 14));
         assert_eq!(map.known_to(), Offset::new(14));
-        map.insert(&u64::to_be_bytes(6), Offset::new(14)).expect("a known key needs no room");
-        assert_eq!(map.newest(&u64::to_be_bytes(6)), Some(Offset::new(14)));
-        assert_eq!(map.insert(b"new", Offset::new(15)), Err(MapFull));
+        map.insert(map.digest(&u64::to_be_bytes(6)), Offset::new(14))
+            .expect("a known key needs no room");
+        assert_eq!(map.newest(map.digest(&u64::to_be_bytes(6))), Some(Offset::new(14)));
+        assert_eq!(map.insert(map.digest(b"new"), Offset::new(15)), Err(MapFull));
         assert_eq!(map.known_to(), Offset::new(15));
         map.knows(Offset::new(3));
         assert_eq!(map.known_to(), Offset::new(15), "it forgets nothing");
@@ -169,7 +181,8 @@ mod tests {
         for keys in [1, 8, 9, 10, 1_000] {
             let mut map = map(KeyMap::bytes_for(keys));
             for key in 0..keys {
-                map.insert(&key.to_be_bytes(), Offset::new(key)).expect("it was made for them");
+                map.insert(map.digest(&key.to_be_bytes()), Offset::new(key))
+                    .expect("it was made for them");
             }
         }
         assert_eq!(KeyMap::bytes_for(u64::MAX), usize::MAX);
@@ -179,10 +192,10 @@ mod tests {
     fn the_smallest_map_holds_a_key() {
         for bytes in [0, 1, SLOT_BYTES, 2 * SLOT_BYTES] {
             let mut map = map(bytes);
-            map.insert(b"", Offset::new(9)).expect("there is room for one");
-            assert_eq!(map.newest(b""), Some(Offset::new(9)));
-            assert_eq!(map.newest(b"x"), None, "and a search for others ends");
-            assert_eq!(map.insert(b"x", Offset::new(10)), Err(MapFull));
+            map.insert(map.digest(b""), Offset::new(9)).expect("there is room for one");
+            assert_eq!(map.newest(map.digest(b"")), Some(Offset::new(9)));
+            assert_eq!(map.newest(map.digest(b"x")), None, "and a search for others ends");
+            assert_eq!(map.insert(map.digest(b"x"), Offset::new(10)), Err(MapFull));
         }
     }
 }

@@ -163,9 +163,16 @@ impl Source {
         self.log.retain_mut(|bytes| {
             let batch = batch_of(bytes);
             let is_due = batch.delete_horizon().is_some_and(|horizon| horizon < now);
-            let pruned = batch.prune(&mut scratch, Some(horizon), false, |record| {
-                newest[record.key.unwrap()] == record.offset && (record.value.is_some() || !is_due)
-            });
+            let pruned = batch.prune(
+                &mut scratch,
+                Some(horizon),
+                false,
+                |_| (),
+                |record, ()| {
+                    newest[record.key.unwrap()] == record.offset
+                        && (record.value.is_some() || !is_due)
+                },
+            );
             match pruned.unwrap() {
                 Pruned::Whole => {}
                 Pruned::Nothing => return false,

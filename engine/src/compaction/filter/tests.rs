@@ -248,7 +248,7 @@ fn what_was_aborted_pushes_nothing_out_and_goes() {
         learn(&mut map, &aborts, &batch, Offset::ZERO, &mut Scratch::default()).unwrap().unwrap();
     }
     assert_eq!(
-        (map.newest(b"a"), map.newest(b"b")),
+        (map.newest(map.digest(b"a")), map.newest(map.digest(b"b"))),
         (Some(Offset::new(100)), Some(Offset::new(91)))
     );
     let (map, aborts) = (Arc::new(map), Arc::new(aborts));

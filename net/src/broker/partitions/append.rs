@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use engine::batch::{
     BatchError, Checked, Codec, Compression, Header, IN_TURN_BYTES_MAX, OwnedBatch, Rules,
-    TimestampRule, check_within,
+    TimestampRule, check_keeping,
 };
 use engine::ids::TopicPartition;
 use engine::log::{AppendError, BlockingQueue};
@@ -43,10 +43,6 @@ use crate::transport::frame::Frame;
 /// How many bytes the compressed batches of a request may inflate to per request byte, on top of
 /// the limit for a single batch. Machine-written text reaches a tenth of this.
 const INFLATED_PER_BYTE_MAX: u64 = 64;
-
-/// Most bytes of records to recompress in one turn: a few milliseconds at the codec's highest
-/// level.
-const RECOMPRESSED_IN_TURN_BYTES_MAX: u64 = 16 << 10;
 
 /// Most bytes of records to recompress without waiting for larger batches: twice the producers'
 /// default `max.request.size`.
@@ -406,23 +402,21 @@ fn in_turn<E: NetEnv>(
     now: &mut Instant,
 ) -> Option<Result<Ticket, Failure>> {
     let bytes = &call.frame[part.range.clone()];
-    let most = IN_TURN_BYTES_MAX.min(*inflatable);
-    let mut left = most;
-    let checked = check_within(bytes, &rules, &mut left);
+    if how.is_some_and(|how| bytes.len() as u64 > how.in_turn_bytes_max()) {
+        return None;
+    }
+    let most = how.map_or(IN_TURN_BYTES_MAX, Compression::in_turn_bytes_max).min(*inflatable);
+    let (mut left, mut records) = (most, Vec::new());
+    let checked = check_keeping(bytes, &rules, &mut left, how.map(|_| &mut records));
     let inflated = most - left;
-    let is_long = match &checked {
-        Err(BatchError::Bomb { .. }) => most < *inflatable,
-        Err(_) => false,
-        Ok(_) => how.is_some() && inflated.max(bytes.len() as u64) > RECOMPRESSED_IN_TURN_BYTES_MAX,
-    };
-    if is_long {
+    if matches!(checked, Err(BatchError::Bomb { .. })) && most < *inflatable {
         return None;
     }
     *inflatable -= inflated;
     partitions.work.on_inflated(part.id, inflated);
     let mut anew = Vec::new();
     let stored = checked.and_then(|checked| match how {
-        Some(how) => checked.recompressed(how, &rules, &mut anew),
+        Some(how) => checked.recompressed_from(&records, how, &rules, &mut anew),
         None => Ok(checked),
     });
     let stored = stored.map_err(Failure::from);
