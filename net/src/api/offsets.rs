@@ -18,13 +18,14 @@ use wire::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
 use wire::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
 use wire::offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use wire::{
-    Array, DecodeError, Encoded, ErrorCode, Field, Reader, delete_records, list_offsets,
+    DecodeError, Encoded, ErrorCode, Reader, delete_records, list_offsets,
     offset_for_leader_epoch as epochs,
 };
 
 use super::admin;
 use super::context::RequestContext;
 use crate::broker::admission::queues::{Work, unless_left};
+use crate::broker::partitions::IdMap;
 use crate::broker::partitions::query::{Found, Point, Query, QueryResult};
 use crate::broker::shard::Shard;
 use crate::broker::{deadline, errors};
@@ -63,17 +64,12 @@ impl Wanted {
     }
 }
 
-/// The partitions that a request names more than once. Each repeat would cost a search or a
-/// deletion. Kafka refuses them in ListOffsets too, and its clients name each partition once.
-fn named_twice<'r, P: Field<'r> + Clone + 'r>(
-    image: &Image,
-    named: impl Iterator<Item = (&'r str, Array<'r, P>)>,
-    index: impl Fn(P) -> i32 + Copy,
-) -> Vec<(TopicId, i32)> {
+/// The partitions that a request names more than once. Each repeat would cost a deletion.
+fn named_twice(image: &Image, request: &DeleteRecordsRequest<'_>) -> Vec<(TopicId, i32)> {
     let mut all = Vec::new();
-    for (topic, partitions) in named {
-        if let Some(known) = image.topic(topic) {
-            all.extend(partitions.iter().map(|partition| (known.id, index(partition))));
+    for topic in request.topics.iter() {
+        if let Some(known) = image.topic(topic.name) {
+            all.extend(topic.partitions.iter().map(|it| (known.id, it.partition_index)));
         }
     }
     super::named_twice(all)
@@ -88,60 +84,56 @@ pub(crate) async fn list_offsets<E: NetEnv>(
     let request = ListOffsetsRequest::decode(&mut body, context.version)?;
     let image = shard.image();
     let isolation = crate::broker::partitions::read::isolation(request.isolation_level);
-    // `None`: the owning shard is queried.
-    let mut answers: Vec<Option<Result<Option<Found>, ErrorCode>>> = Vec::new();
-    let mut asks = Vec::new();
-    let twice = named_twice(
-        &image,
-        request.topics.iter().map(|topic| (topic.name, topic.partitions)),
-        |partition| partition.partition_index,
-    );
+    let (tenant, count) =
+        (context.tenant(), image.cluster().usage().replicas_of(shard.options().me));
+    let mut topics: Vec<(&str, Vec<list_offsets::ResponsePartition>)> = Vec::new();
+    // The places in `topics` of the partitions that this broker leads, and of those that their owners are asked about.
+    let (mut places, mut asked, mut asks) = (IdMap::default(), Vec::new(), Vec::new());
     for topic in request.topics.iter() {
         let denied = context.authorize(Operation::Describe, Resource::Topic(topic.name)).err();
         let known = image.topic(topic.name);
+        topics.push((topic.name, Vec::with_capacity(topic.partitions.len())));
+        if places.is_empty() {
+            places.reserve(count.min(topic.partitions.len() * request.topics.len()));
+        }
         for partition in topic.partitions.iter() {
-            let index = partition.partition_index;
-            let wanted = Wanted::of(partition.timestamp, context.version);
+            let (index, at) = (partition.partition_index, topics.len() - 1);
+            let place = (at, topics[at].1.len());
             let found = admin::led(shard, known, index);
-            answers.push(match (wanted, found) {
-                _ if denied.is_some() => denied.map(Err),
-                (_, Ok(id)) if twice.binary_search(&(id.topic, index)).is_ok() => {
-                    Some(Err(ErrorCode::InvalidRequest))
+            let first = found.as_ref().map_or(place, |id| *places.entry(*id).or_insert(place));
+            let answer = match (denied, Wanted::of(partition.timestamp, context.version), found) {
+                (Some(denied), ..) => Err(denied),
+                // Each repeat would cost a search. Kafka refuses all mentions, too.
+                _ if first != place => {
+                    topics[first.0].1[first.1].error_code = ErrorCode::InvalidRequest;
+                    Err(ErrorCode::InvalidRequest)
                 }
-                (Wanted::Unknown, _) => Some(Err(ErrorCode::UnsupportedVersion)),
-                (_, Err(error)) => Some(Err(errors::of_unavailable(&error))),
-                (Wanted::Point(point), Ok(id)) => {
+                (_, Wanted::Unknown, _) => Err(ErrorCode::UnsupportedVersion),
+                (_, _, Err(error)) => Err(errors::of_unavailable(&error)),
+                (_, Wanted::Point(point), Ok(id)) => {
                     let leader_epoch = epoch_of(partition.current_leader_epoch);
-                    asks.push(Query::FindOffset {
-                        id,
-                        tenant: context.tenant(),
-                        point,
-                        leader_epoch,
-                        isolation,
-                    });
-                    None
+                    asks.push(Query::FindOffset { id, tenant, point, leader_epoch, isolation });
+                    asked.push(place);
+                    Ok(None)
                 }
-            });
+            };
+            topics[at].1.push(listed(index, answer));
         }
     }
-    let mut told = shard.ask(asks).await.into_iter();
-    let mut answers = answers.into_iter();
-    let mut answer = || match answers.next().expect("one for each partition") {
-        Some(answer) => answer,
-        None => match told.next().expect("each is told") {
-            QueryResult::FoundOffset(found) => {
-                found.map_err(|fault| errors::of_list_offsets(&fault, context.version))
-            }
-            _ => unreachable!("what is told is of its question's kind"),
-        },
-    };
-    let topics = request.topics.iter().map(|topic| list_offsets::ResponseTopic {
-        name: Cow::Borrowed(topic.name),
-        partitions: topic
-            .partitions
-            .iter()
-            .map(|partition| listed(partition.partition_index, answer()))
-            .collect(),
+    drop(places);
+    for ((topic, at), told) in asked.into_iter().zip(shard.ask(asks).await) {
+        let QueryResult::FoundOffset(found) = told else {
+            unreachable!("what is told is of its question's kind")
+        };
+        let partition = &mut topics[topic].1[at];
+        if partition.error_code.is_none() {
+            let found = found.map_err(|fault| errors::of_list_offsets(&fault, context.version));
+            *partition = listed(partition.partition_index, found);
+        }
+    }
+    let topics = topics.into_iter().map(|(name, partitions)| list_offsets::ResponseTopic {
+        name: Cow::Borrowed(name),
+        partitions: partitions.into(),
     });
     let topics = topics.collect();
     Ok(context.encode(&ListOffsetsResponse { topics, ..Default::default() }))
@@ -225,11 +217,7 @@ pub(crate) async fn delete_records<E: NetEnv>(
 ) -> Result<Encoded, DecodeError> {
     let request = DeleteRecordsRequest::decode(&mut body, context.version)?;
     let image = shard.image();
-    let twice = named_twice(
-        &image,
-        request.topics.iter().map(|topic| (topic.name, topic.partitions)),
-        |partition| partition.partition_index,
-    );
+    let twice = named_twice(&image, &request);
     // `None`: the owning shard is queried.
     let mut answers = Vec::new();
     let mut asks = Vec::new();

@@ -74,6 +74,8 @@ pub(crate) mod transfer;
 mod unopened;
 pub(crate) mod work;
 
+pub(crate) use table::{IdHasher, IdMap};
+
 use pending_moves::Moves;
 use recount::Recount;
 use stale::{Stale, is_spare};
@@ -278,6 +280,12 @@ impl<E: NetEnv> Partitions<E> {
         let open =
             all.take(ROUND_ITEMS_MAX).filter_map(|(id, bytes)| Some((places.opened(id)?, bytes)));
         Partition::prefetch(SmallVec::<_, ROUND_ITEMS_MAX>::from_iter(open).iter().copied());
+    }
+
+    /// Begins to [load the roles](Partition::prefetch_role) of the open ones.
+    pub(crate) fn prefetch_roles(&self, all: impl Iterator<Item = TopicPartition>) {
+        let places = self.places.borrow();
+        all.filter_map(|id| places.opened(id)).for_each(Partition::prefetch_role);
     }
 
     /// Why the partition is not open.

@@ -7,13 +7,15 @@
 //! With the fixed placement nothing moves, and a lease costs nothing.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
+use std::hash::BuildHasherDefault;
 use std::sync::{Arc, Weak};
 
 use engine::ids::{TopicId, TopicPartition};
 use engine::wait::Watch;
 use smallvec::SmallVec;
 
+use crate::broker::partitions::IdHasher;
 use crate::broker::placement::Placement;
 
 /// The list of leases is cleared of those that have ended when it has doubled, and is at least so long.
@@ -53,7 +55,7 @@ pub(crate) struct Routes {
     /// `None` if partitions move.
     fixed: Option<Arc<Placement>>,
     /// By the partition's index. Each begins on shard 0, and needs no entry until it has moved.
-    owners: RefCell<BTreeMap<TopicId, Vec<u16>>>,
+    owners: RefCell<HashMap<TopicId, Vec<u16>, BuildHasherDefault<IdHasher>>>,
     /// The number of active shards: the first ones.
     width: Cell<usize>,
     /// Rises when an owner or the width has changed.

@@ -3,7 +3,14 @@
 use engine::env::Env;
 use engine::log::Observer;
 
-use super::Inner;
+use super::{Inner, Partition};
+
+impl<E: Env> Partition<E> {
+    /// Whether some of its batches have yet to become durable. This does not touch the log's memory.
+    pub fn awaits_durable(&self) -> bool {
+        self.0.awaits_durable.get()
+    }
+}
 
 impl<E: Env> Inner<E> {
     /// Batches were appended, or the role has changed.

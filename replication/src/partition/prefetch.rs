@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use engine::env::Env;
 use engine::log::Log;
-use engine::prefetch::counted;
+use engine::prefetch::{counted, value};
 
 use super::{Inner, Partition};
 
@@ -24,6 +24,14 @@ impl<E: Env> Partition<E> {
                 partition.log.prefetch(depth, append_bytes);
             }
         }
+    }
+
+    /// Begins to load the few lines that tell its role and its high watermark.
+    #[inline]
+    pub fn prefetch_role(&self) {
+        counted(Rc::as_ptr(&self.0).cast::<()>());
+        value(&self.0.replica);
+        value(&self.0.awaits_durable);
     }
 }
 

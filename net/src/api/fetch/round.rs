@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::time::Instant;
 use futures_lite::future::zip;
 
@@ -76,8 +77,11 @@ impl Round {
         let read = async |shard: &Shard<E>, all: Vec<Granted>| {
             let each = async |some: &[Granted]| {
                 let (mut parts, own) = (Vec::with_capacity(some.len()), shard.partitions());
-                for (spec, bytes_max, until, reader) in some {
-                    parts.push(read::read_granted(own, reader, spec, *bytes_max, *until).await);
+                for round in some.chunks(ROUND_ITEMS_MAX) {
+                    own.prefetch(round.iter().map(|(spec, ..)| (spec.id, 0)));
+                    for (spec, bytes_max, until, reader) in round {
+                        parts.push(read::read_granted(own, reader, spec, *bytes_max, *until).await);
+                    }
                 }
                 parts
             };

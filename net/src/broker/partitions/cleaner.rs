@@ -181,7 +181,9 @@ async fn compact<E: NetEnv>(
         let mut held: Option<Turn> = None;
         // Only their ids: a handle would keep a partition on this shard.
         let (mut all, mut has_worked) = (Vec::new(), false);
-        partitions.for_each(|id, it| all.extend(it.log().config().compacts.then_some(id)));
+        if lane != Lane::Costly || !costly.borrow().is_empty() {
+            partitions.for_each(|id, it| all.extend(it.log().config().compacts.then_some(id)));
+        }
         logs.retain(|&id, _| partitions.opened(id).is_some());
         topics.retain(|&id, _| partitions.cx.image().topic_by_id(id).is_some());
         all.sort_by_cached_key(|id| (topics.get(&id.topic).copied(), logs.get(id).copied()));

@@ -173,6 +173,14 @@ impl Query {
         matches!(self, Query::FindOffset { point: Point::Time(_) | Point::MaxTimestamp, .. })
     }
 
+    /// Whether a partition's role has the answer, so that its log stays untouched.
+    fn is_of_high_watermark(&self) -> bool {
+        matches!(
+            self,
+            Query::FindOffset { point: Point::Latest, isolation: Isolation::Uncommitted, .. }
+        )
+    }
+
     /// Whether the answer depends on what the leader knows: the high watermark, or the end of its epoch.
     fn is_for_leader(&self) -> bool {
         matches!(
@@ -197,6 +205,9 @@ fn hurry_sync<E: NetEnv>(partitions: &Partitions<E>, ask: &Query) -> Option<Awai
         | Query::DeleteBefore { id, .. } => partitions.opened(*id)?,
         _ => return None,
     };
+    if !partition.awaits_durable() {
+        return None;
+    }
     let (log, end) = (partition.log(), partition.log().end());
     (log.durable_end() < end).then(|| {
         log.hurry();
@@ -226,8 +237,10 @@ pub(crate) async fn tell_all<E: NetEnv>(
         false => asks.iter().any(is_deletion).then_some(DELETIONS_MAX),
     };
     let (cx, sizes_until) = (&partitions.cx, partitions.cx.env().now().after(RECOVERY_WAIT_MAX));
-    let tell = async |ask| {
-        cx.env().maybe_yield().await;
+    let tell = async |ask: Query| {
+        if !ask.is_of_high_watermark() {
+            cx.env().maybe_yield().await;
+        }
         match ask {
             Query::Size(id) if !partitions.is_open(id) && cx.stores.dirs.is_opening(cx.count) => {
                 let told = in_time(cx, Some(sizes_until), Box::pin(tell(partitions, ask))).await;
@@ -244,7 +257,12 @@ pub(crate) async fn tell_all<E: NetEnv>(
     // Thousands of partitions do not fit the processor's cache, so only those that wait for a sync are visited twice.
     let (mut told, mut syncs) = (Vec::with_capacity(asks.len()), Vec::new());
     for round in asks.chunks(ROUND_ITEMS_MAX) {
-        partitions.prefetch(round.iter().map(|ask| (ask.partition(), 0)));
+        if round.iter().all(Query::is_of_high_watermark) {
+            cx.env().maybe_yield().await;
+            partitions.prefetch_roles(round.iter().map(Query::partition));
+        } else {
+            partitions.prefetch(round.iter().map(|ask| (ask.partition(), 0)));
+        }
         for ask in round {
             match hurry_sync(partitions, ask) {
                 Some(sync) => {
@@ -375,24 +393,30 @@ async fn find<E: NetEnv>(
 ) -> Result<Option<Found>, Fault> {
     partition.check_epoch(leader_epoch)?;
     let settled = partition.is_settled();
-    let (start, at) = (partition.log_start(), |offset: Option<Offset>| {
-        let leader_epoch = |offset| partition.epoch_at(offset).unwrap_or_else(|| partition.epoch());
-        Ok(offset.map(|offset| Found {
-            timestamp: Timestamp::NONE,
-            offset,
-            leader_epoch: leader_epoch(offset),
-        }))
-    });
+    let (start, at) = (
+        || partition.log_start(),
+        |offset: Option<Offset>| {
+            let leader_epoch =
+                |offset| partition.epoch_at(offset).unwrap_or_else(|| partition.epoch());
+            Ok(offset.map(|offset| Found {
+                timestamp: Timestamp::NONE,
+                offset,
+                leader_epoch: leader_epoch(offset),
+            }))
+        },
+    );
     let timed = match point {
-        Point::Earliest => return at(Some(start)),
-        Point::EarliestLocal => return at(Some(start.max(partition.log().start()))),
+        Point::Earliest => return at(Some(start())),
+        Point::EarliestLocal => return at(Some(start().max(partition.log().start()))),
         Point::LatestTiered => {
             return at(lookups
                 .uploaded(partition)
                 .and_then(|end| end.value().checked_sub(1))
                 .map(Offset::new));
         }
-        Point::EarliestPending => return at(lookups.uploaded(partition).map(|end| end.max(start))),
+        Point::EarliestPending => {
+            return at(lookups.uploaded(partition).map(|end| end.max(start())));
+        }
         Point::Latest | Point::MaxTimestamp if !settled => {
             return Err(Fault::Unsettled);
         }

@@ -7,7 +7,6 @@
 //! | works | [`Shard::call`], [`Shard::scatter`] | the work goes on to its end |
 //! | may stop at any wait | [`Shard::park`] | the wait ends |
 
-use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::pin::pin;
 use std::task::Context;
@@ -169,11 +168,13 @@ impl<E: NetEnv> Shard<E> {
         if owners.iter().all(|&owner| owner == self.index) {
             return work(self, items).await;
         }
-        let mut shares: BTreeMap<usize, Vec<I>> = BTreeMap::new();
+        let mut lens = vec![0; self.count];
+        owners.iter().for_each(|&owner| lens[owner] += 1);
+        let mut shares: Vec<Vec<I>> = lens.into_iter().map(Vec::with_capacity).collect();
         for (&owner, item) in owners.iter().zip(items) {
-            shares.entry(owner).or_default().push(item);
+            shares[owner].push(item);
         }
-        let own = shares.remove(&self.index).unwrap_or_default();
+        let own = std::mem::take(&mut shares[self.index]);
         let call = |(to, share)| {
             let lease = lease.clone();
             let work = async move |shard: &Shard<E>| {
@@ -182,12 +183,14 @@ impl<E: NetEnv> Shard<E> {
             };
             (to, self.call(to, work))
         };
-        let calls: Vec<_> = shares.into_iter().map(call).collect();
-        let mut answers = BTreeMap::from([(self.index, work(self, own).await.into_iter())]);
+        let shares = shares.into_iter().enumerate().filter(|(_, share)| !share.is_empty());
+        let calls: Vec<_> = shares.map(call).collect();
+        let mut answers = Vec::from_iter((0..self.count).map(|_| Vec::new().into_iter()));
+        answers[self.index] = work(self, own).await.into_iter();
         for (owner, call) in calls {
-            answers.insert(owner, call.answer().await.into_iter());
+            answers[owner] = call.answer().await.into_iter();
         }
-        let next = |owner| answers.get_mut(owner)?.next();
+        let next = |&owner: &usize| answers[owner].next();
         owners.iter().map(next).map(|answer| answer.expect("each item has one")).collect()
     }
 }
