@@ -109,6 +109,9 @@ pub trait Listener: 'static {
     /// The next connection for this shard. A port's connections are spread evenly over the shards.
     /// Waits, and logs once, while the process is out of descriptors. An error is final.
     fn accept(&self) -> impl Future<Output = io::Result<Self::Stream>>;
+    /// Asks the port to give connections that come one at a time to its first so many shards. Only the wish of the first
+    /// shard counts.
+    fn prefer_first(&self, _shards: usize) {}
 }
 
 /// Why a lane did not take a value.

@@ -5,12 +5,14 @@
 //! it gives 4 and 4 in one case of four only, and a client with few, busy connections would use
 //! one shard. Dealing costs one hop per connection, not per request, and a port without
 //! `SO_REUSEPORT` is refused to a second process by the kernel itself.
+//!
+//! A parked shard would only wake up to pass a connection on. So those get one only in a burst.
 
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use engine::env::real::RealEnv;
@@ -76,7 +78,13 @@ pub fn bind_each(addresses: &[SocketAddr], shards: usize) -> io::Result<Vec<Bind
     let (to, dealt): (Vec<_>, Vec<_>) = (0..shards).map(|_| lane(LANE_LEN_MAX)).unzip();
     let binding = |dealt| Binding { local, dealt, dealer: None };
     let mut bindings: Vec<Binding> = dealt.into_iter().map(binding).collect();
-    let dealer = Dealer { local, to, next: Cell::new(0), starved: Cell::new(false) };
+    let dealer = Dealer {
+        local,
+        to,
+        next: Cell::new(0),
+        preferred: Cell::new(shards),
+        starved: Cell::new(false),
+    };
     bindings[0].dealer = Some((dealer, ports));
     Ok(bindings)
 }
@@ -107,6 +115,8 @@ pub struct PortListener {
     env: RealEnv,
     local: SocketAddr,
     dealt: LaneRx<Accepted>,
+    /// Empty on all shards but the first.
+    dealer: Weak<Dealer>,
     /// Closed when this is dropped; the dealer waits for that.
     open: Watch,
 }
@@ -114,8 +124,10 @@ pub struct PortListener {
 impl PortListener {
     pub(super) fn new(env: RealEnv, binding: Binding) -> PortListener {
         let open = Watch::default();
+        let mut own = Weak::new();
         if let Some((dealer, ports)) = binding.dealer {
             let dealer = Rc::new(dealer);
+            own = Rc::downgrade(&dealer);
             for port in ports {
                 let (env1, open, dealer) = (env.clone(), open.clone(), dealer.clone());
                 env.spawn(Queue::Request, async move {
@@ -126,7 +138,7 @@ impl PortListener {
                 });
             }
         }
-        PortListener { env, local: binding.local, dealt: binding.dealt, open }
+        PortListener { env, local: binding.local, dealt: binding.dealt, dealer: own, open }
     }
 }
 
@@ -152,6 +164,10 @@ impl Listener for PortListener {
         }
         Err(io::Error::new(io::ErrorKind::BrokenPipe, format!("{} is closed", self.local)))
     }
+
+    fn prefer_first(&self, shards: usize) {
+        self.dealer.upgrade().inspect(|dealer| dealer.preferred.set(shards));
+    }
 }
 
 /// Accepts for the process and deals, with a task of shard 0 for each socket. It waits for no other shard.
@@ -160,6 +176,8 @@ struct Dealer {
     to: Vec<LaneTx<Accepted>>,
     /// The shard that gets the next connection.
     next: Cell<usize>,
+    /// See [`Listener::prefer_first`].
+    preferred: Cell<usize>,
     /// Whether the last attempt found no descriptor, or no shard with room; this is logged once.
     starved: Cell<bool>,
 }
@@ -167,10 +185,16 @@ struct Dealer {
 impl Dealer {
     /// Runs until the socket fails. After the last one, every shard's `accept` fails.
     async fn run(&self, env: RealEnv, port: TcpListener) {
+        let mut is_burst = false;
         loop {
             env.maybe_yield().await;
-            let outcome = match port.accept() {
+            let accepted = port.accept();
+            let is_alone = !std::mem::replace(&mut is_burst, accepted.is_ok());
+            let outcome = match accepted {
                 Ok((socket, mut peer)) => {
+                    if is_alone && self.next.get() >= self.preferred.get() {
+                        self.next.set(0);
+                    }
                     // A socket for both families reports a client of IPv4 as `::ffff:a.b.c.d`.
                     peer.set_ip(peer.ip().to_canonical());
                     let accepted = (socket, peer);

@@ -45,6 +45,7 @@ struct Acceptor<E: NetEnv> {
     name: String,
     /// Whether it is this broker's inter-broker listener.
     is_of_peers: bool,
+    has_tls: bool,
     /// The feature that a broker lists whose inter-broker listener has this name.
     feature: String,
     backlog: RefCell<Backlog<Accepted<E>>>,
@@ -66,7 +67,9 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>, listener: E::Listener, name:
     let feature = features::peer_listener(&name);
     let spare = options.sizing.connections_max / 32 / options.sizing.shards;
     let backlog = Backlog::new(spare.clamp(2, WAITING_MAX)).into();
-    let acceptor = Acceptor { shard, name, is_of_peers, feature, backlog, queued: Watch::new(0) };
+    let has_tls = options.security.acceptor(&name).tls_config().is_some();
+    let acceptor =
+        Acceptor { shard, name, is_of_peers, has_tls, feature, backlog, queued: Watch::new(0) };
     let stopping = async { _ = acceptor.shard.phase.stopping.reach(1).await };
     future::or(stopping, future::or(acceptor.serve_backlog(), acceptor.accept(&listener))).await;
 }
@@ -77,6 +80,9 @@ impl<E: NetEnv> Acceptor<E> {
         let shard = &self.shard;
         loop {
             shard.env().maybe_yield().await;
+            // Each shard has a thread for handshakes, and a part of the backlog.
+            let needs_all = self.has_tls || self.backlog.borrow().len() > 0;
+            listener.prefer_first(if needs_all { shard.count } else { shard.routes.width() });
             match listener.accept().await {
                 Ok(stream) if self.admits_brokers() => self.on_peer(stream),
                 // This comes first: a connection that is refused must not use up the broker's rate.

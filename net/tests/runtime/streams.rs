@@ -580,6 +580,34 @@ mod uring {
     }
 
     #[test]
+    fn connections_that_come_alone_go_to_the_preferred_shards() {
+        let bindings = bind(([127, 0, 0, 1], 0).into(), 3).unwrap();
+        let to = bindings[0].local();
+        // They wait in the kernel, and so come as a burst.
+        let burst = [(); 3].map(|()| std::net::TcpStream::connect(to).unwrap());
+        let shards = start_shards(&options(), bindings, |env, binding| async move {
+            let listener = env.listen(binding).await.unwrap();
+            listener.prefer_first(1);
+            for _ in 0..if env.shard() == 0 { 5 } else { 1 } {
+                let stream = listener.accept().await.unwrap();
+                // The port is idle again before the client hears of its shard.
+                env.sleep_until(env.now().after(Duration::from_millis(5))).await;
+                write(&stream, &[env.shard() as u8]).await.unwrap();
+                assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
+            }
+        })
+        .unwrap();
+        let shard_of = |mut client: std::net::TcpStream| {
+            let mut shard = [9];
+            io::Read::read_exact(&mut client, &mut shard).unwrap();
+            shard[0]
+        };
+        assert_eq!(burst.map(shard_of), [0, 1, 2]);
+        assert_eq!([(); 4].map(|()| shard_of(std::net::TcpStream::connect(to).unwrap())), [0; 4]);
+        shards.join().into_iter().for_each(|shard| shard.unwrap());
+    }
+
+    #[test]
     fn a_port_is_refused_to_a_second_owner() {
         let binding = bind(([127, 0, 0, 1], 0).into(), 2).unwrap();
         let second = bind(binding[0].local(), 1).err().unwrap();
