@@ -11,11 +11,14 @@
 //! nothing of it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use config::placement::Mode;
 use coordinator::cluster::names::is_internal;
+use coordinator::image::Image;
+use coordinator::image::delta::Delta;
 use engine::ids::{TopicId, TopicPartition};
 use engine::time::Instant;
 use futures_lite::future;
@@ -56,6 +59,8 @@ struct Scaler<E: NetEnv> {
     shard: Shard<E>,
     layout: Layout,
     misplaced: BTreeMap<TopicPartition, Misplaced>,
+    /// The image whose replicas it has compared with the layout.
+    seen: Arc<Image>,
 }
 
 /// Runs on shard 0 until it stops.
@@ -64,9 +69,13 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
     let is_random = shard.options().broker.placement.mode_for(shard.count) == Mode::Random;
     let replicas = || shard.image().cluster().usage().replicas_of(shard.options().me);
     let mut policy = Policy::new(shard.count, replicas(), env.now());
-    let mut scaler =
-        Scaler { shard: shard.clone(), layout: Layout::default(), misplaced: BTreeMap::new() };
-    let (mut step, mut seen) = (Some(Step::Arrange(policy.layout().clone())), added.value());
+    let mut scaler = Scaler {
+        shard: shard.clone(),
+        layout: Layout::default(),
+        misplaced: BTreeMap::new(),
+        seen: shard.image(),
+    };
+    let mut step = Some(Step::Arrange(policy.layout().clone()));
     let mut next = env.now();
     // The other shards keep their logs open for as long as this one has a pass.
     while let Some(pass) = shard.phase.gate.enter() {
@@ -76,9 +85,8 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
             Some(Step::Shed { from, to }) => sample::shed(&shard, from, to),
             None => {}
         }
-        if std::mem::replace(&mut seen, added.value()) < seen {
-            scaler.find_misplaced();
-        }
+        let seen = added.value();
+        scaler.find_added();
         if scaler.move_due().await || is_stepping {
             // The next sample must show the new layout alone.
             sample::take(&shard).await;
@@ -135,7 +143,21 @@ impl<E: NetEnv> Scaler<E> {
         let all = self.replicas().into_iter().filter(|id| self.shard.owner(*id) != wanted(*id));
         let misplaced = all.map(|id| (id, before.get(&id).copied().unwrap_or_default())).collect();
         drop(wanted);
-        self.misplaced = misplaced;
+        (self.misplaced, self.seen) = (misplaced, self.shard.image());
+    }
+
+    /// Adds the misplaced ones among the replicas that have changed. Its cost does not grow with the others.
+    fn find_added(&mut self) {
+        let before = std::mem::replace(&mut self.seen, self.shard.image());
+        if Arc::ptr_eq(&before, &self.seen) {
+            return;
+        }
+        let (delta, wanted) = (Delta::between(&before, &self.seen), self.layout.owners());
+        for change in delta.replica_changes(self.shard.options().me) {
+            if change.after.is_some() && self.shard.owner(change.id) != wanted(change.id) {
+                self.misplaced.entry(change.id).or_default();
+            }
+        }
     }
 
     /// Tries each partition whose pause is over. Returns whether any has moved.
