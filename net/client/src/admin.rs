@@ -4,7 +4,7 @@
 //! A call about many things returns [`Each`]: it tries [`ROUNDS_MAX`] times, and a broker that is down
 //! fails only its own share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
@@ -318,39 +318,51 @@ impl Admin {
         route: impl Fn(&mut Admin, &[K]) -> Result<Each<K, To>>,
         mut ask: impl FnMut(&mut Admin, To, &[K]) -> Result<Each<K, V>>,
     ) -> Result<Each<K, V>> {
-        let mut each: Each<K, V> =
-            keys.into_iter().map(|key| (key, Err(Error::left_out()))).collect();
+        let keys = Vec::from_iter(BTreeSet::from_iter(keys));
+        let mut outcomes = Vec::from_iter(keys.iter().map(|_| Err(Error::left_out())));
         let began = Instant::now();
         for round in 0..ROUNDS_MAX {
-            let open = each.iter().filter(|it| it.1.as_ref().is_err_and(Error::is_retriable));
-            let open: Vec<K> = open.map(|(key, _)| key.clone()).collect();
-            if open.is_empty() || round > 0 && began.elapsed() > self.target.timeout / 2 {
+            let is_open = |at: &usize| outcomes[*at].as_ref().is_err_and(Error::is_retriable);
+            let places = Vec::from_iter((0..keys.len()).filter(is_open));
+            if places.is_empty() || round > 0 && began.elapsed() > self.target.timeout / 2 {
                 break;
             } else if round > 0 {
                 self.back_off();
             }
+            let open = Vec::from_iter(places.iter().map(|&at| keys[at].clone()));
+            let mut places = &places[..];
             for open in portions(&open) {
-                let mut shares: BTreeMap<To, Vec<K>> = BTreeMap::new();
-                for (key, to) in route(self, open)? {
+                let places = places.split_off(..open.len()).expect("each key has one");
+                let mut shares: BTreeMap<To, (Vec<usize>, Vec<K>)> = BTreeMap::new();
+                for (at, key, to) in joined(open, route(self, open)?) {
                     match to {
-                        Ok(to) => shares.entry(to).or_default().push(key),
-                        Err(error) => drop(each.insert(key, Err(error))),
+                        Ok(to) => shares.entry(to).or_default().extend([(places[at], key)]),
+                        Err(error) => outcomes[places[at]] = Err(error),
                     }
                 }
-                for (to, share) in shares {
+                for (to, (places, share)) in shares {
                     match ask(self, to, &share) {
-                        Ok(told) => each.extend(
-                            told.into_iter().filter(|it| share.binary_search(&it.0).is_ok()),
-                        ),
+                        Ok(told) => {
+                            joined(&share, told).for_each(|(at, _, it)| outcomes[places[at]] = it)
+                        }
                         Err(error) => {
-                            each.extend(share.into_iter().map(|it| (it, Err(error.clone()))))
+                            places.iter().for_each(|&at| outcomes[at] = Err(error.clone()))
                         }
                     }
                 }
             }
         }
-        Ok(each)
+        Ok(keys.into_iter().zip(outcomes).collect())
     }
+}
+
+/// The entries of `told` that are about one of the sorted `keys`, each with the position of that key.
+fn joined<K: Ord, V>(keys: &[K], told: Each<K, V>) -> impl Iterator<Item = (usize, K, Result<V>)> {
+    let mut at = 0;
+    told.into_iter().filter_map(move |(key, value)| {
+        at += keys[at..].iter().take_while(|it| **it < key).count();
+        (keys.get(at) == Some(&key)).then_some((at, key, value))
+    })
 }
 
 /// A thing that a request asks about, among many.
@@ -441,4 +453,11 @@ fn a_request_has_so_many_keys_and_so_many_bytes_of_them() {
     assert_eq!(lens(KEYS_MAX + 1, 1), [KEYS_MAX, 1]);
     assert_eq!(lens(5, KEY_BYTES_MAX / 4), [4, 1]);
     assert_eq!(lens(2, KEY_BYTES_MAX + 1), [1, 1]);
+}
+
+#[test]
+fn only_answers_about_the_asked_keys_count() {
+    let told = Each::from_iter([0, 2, 3, 6, 9].map(|key| (key, Ok(()))));
+    let found = joined(&[1, 2, 4, 6], told).map(|(at, key, _)| (at, key));
+    assert_eq!(Vec::from_iter(found), [(1, 2), (3, 6)]);
 }

@@ -22,7 +22,7 @@ use super::{Admin, Each, Error, Result, To, TopicPartition, check, nest, only};
 const TOPIC_BYTES_MAX: usize = 249;
 /// Most partitions that are read from the assignments of one response.
 const ASSIGNED_MAX: usize = 200_000;
-/// Most groups whose offsets come in one response. Each may bring 32 MiB of metadata.
+/// Most groups whose offsets are sure to fit into one response. Each may bring 32 MiB of metadata.
 const FETCHED_GROUPS_MAX: usize = 3;
 /// Bytes of an offset beyond the name of its topic.
 const OFFSET_BYTES: usize = 64;
@@ -175,32 +175,47 @@ impl Admin {
         let mut room = self.offsets_bytes_max;
         self.scatter(names.to_vec(), Admin::coordinators_of, |admin, to, share| {
             let mut each = Each::new();
-            for (at, group_id) in share.iter().enumerate() {
-                // A broker before KIP-709 responds for `group_id` alone.
-                if each.contains_key(group_id) {
-                    continue;
+            if admin.offsets_bytes_max == usize::MAX && share.len() > FETCHED_GROUPS_MAX {
+                // Most groups are small. Those that do not fit into one response are asked for again below.
+                each = admin.offsets_of(to, share, &mut room).unwrap_or_default();
+                each.retain(|_, offsets| offsets.is_ok());
+            }
+            let left = Vec::from_iter(share.iter().filter(|it| !each.contains_key(*it)).cloned());
+            for (at, group) in left.iter().enumerate() {
+                if !each.contains_key(group) {
+                    let some = &left[at..left.len().min(at + FETCHED_GROUPS_MAX)];
+                    each.extend(admin.offsets_of(to, some, &mut room)?);
                 }
-                let groups = share[at..].iter().take(FETCHED_GROUPS_MAX).map(|group_id| {
-                    OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() }
-                });
-                let request = OffsetFetchRequest {
-                    group_id,
-                    topics: None,
-                    groups: groups.collect(),
-                    require_stable: false,
-                };
-                admin.call_once(to, &request, |response| {
-                    let topics = response.topics.iter().map(|it| (it.name, it.partitions));
-                    each.insert(group_id.clone(), offsets(response.error_code, topics, &mut room));
-                    for group in &response.groups {
-                        let topics = group.topics.iter().map(|it| (it.name, it.partitions));
-                        each.insert(
-                            group.group_id.into(),
-                            offsets(group.error_code, topics, &mut room),
-                        );
-                    }
-                    Ok(())
-                })?;
+            }
+            Ok(each)
+        })
+    }
+
+    /// Sends one OffsetFetch. A broker before KIP-709 responds for the first group alone.
+    fn offsets_of(
+        &mut self,
+        to: To,
+        names: &[String],
+        room: &mut usize,
+    ) -> Result<Each<String, Offsets>> {
+        let groups = names.iter().map(|group_id| OffsetFetchRequestGroup {
+            group_id,
+            topics: None,
+            ..Default::default()
+        });
+        let request = OffsetFetchRequest {
+            group_id: &names[0],
+            topics: None,
+            groups: groups.collect(),
+            require_stable: false,
+        };
+        self.call_once(to, &request, |response| {
+            let topics = response.topics.iter().map(|it| (it.name, it.partitions));
+            let mut each =
+                Each::from([(names[0].clone(), offsets(response.error_code, topics, room))]);
+            for group in &response.groups {
+                let topics = group.topics.iter().map(|it| (it.name, it.partitions));
+                each.insert(group.group_id.into(), offsets(group.error_code, topics, room));
             }
             Ok(each)
         })

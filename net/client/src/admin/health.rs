@@ -1,5 +1,6 @@
 //! Says where a cluster or a topic hurts. [`health`] is pure; [`Admin::snapshot`] gathers its input.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::units;
@@ -194,26 +195,28 @@ impl Snapshot {
 
     /// The bytes of each partition's largest replica.
     pub fn sizes(&self) -> Sizes<'_> {
-        let mut sizes = BTreeMap::<_, BTreeMap<i32, u64>>::new();
-        let dirs = self.dirs.values().flatten().flatten();
-        for run in dirs.flat_map(|dir| dir.replicas.chunk_by(|a, b| a.id.topic == b.id.topic)) {
+        let mut sizes = BTreeMap::<_, Vec<(i32, u64)>>::new();
+        for run in self.dirs.values().flatten().flatten().flat_map(LogDir::by_topic) {
             let of_topic = sizes.entry(run[0].id.topic.as_str()).or_default();
-            for replica in run {
-                let size = of_topic.entry(replica.id.partition).or_default();
-                *size = replica.bytes.max(*size);
-            }
+            of_topic.extend(run.iter().map(|replica| (replica.id.partition, replica.bytes)));
+        }
+        for of_topic in sizes.values_mut() {
+            of_topic.sort_unstable_by_key(|&(partition, bytes)| (partition, Reverse(bytes)));
+            of_topic.dedup_by_key(|(partition, _)| *partition);
         }
         Sizes(sizes)
     }
 }
 
 /// Bytes by topic and partition.
-pub struct Sizes<'a>(BTreeMap<&'a str, BTreeMap<i32, u64>>);
+pub struct Sizes<'a>(BTreeMap<&'a str, Vec<(i32, u64)>>);
 
 impl Sizes<'_> {
     /// Those of a partition, if a broker has told them.
     pub fn get(&self, id: &TopicPartition) -> Option<u64> {
-        self.0.get(id.topic.as_str())?.get(&id.partition).copied()
+        let sizes = self.0.get(id.topic.as_str())?;
+        let at = sizes.binary_search_by_key(&id.partition, |(partition, _)| *partition).ok()?;
+        Some(sizes[at].1)
     }
 
     /// The known ones of a topic, each with its partition.
@@ -232,7 +235,9 @@ pub fn health(snapshot: &Snapshot) -> Vec<Finding> {
     let mut found = snapshot.quorum.as_ref().map(of_quorum).unwrap_or_default();
     found.extend(redundancy::of_voters(snapshot));
     let partitions = snapshot.topics.iter().flat_map(|topic| &topic.partitions);
-    let mut brokers = BTreeSet::from_iter(partitions.flat_map(|it| &it.replicas));
+    // One by one: collecting would sort them all first.
+    let mut brokers = BTreeSet::new();
+    brokers.extend(partitions.flat_map(|it| &it.replicas));
     brokers.extend(snapshot.cluster.brokers.iter().map(|broker| &broker.id));
     for &id in brokers {
         found.extend(

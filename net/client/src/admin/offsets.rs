@@ -102,18 +102,16 @@ impl Admin {
                 timeout_ms: admin.timeout_ms(),
             };
             admin.call_once(to, &request, |response| {
-                let mut each = Each::new();
+                let mut each = Vec::with_capacity(share.len());
                 for topic in &response.topics {
                     for it in &topic.partitions {
                         let id = TopicPartition::new(&topic.name, it.partition_index);
                         let end = ends.get(&id).filter(|_| it.offset < 0).cloned();
-                        each.insert(
-                            id,
-                            check_leader(it.error_code, None).and(end.unwrap_or(Ok(it.offset))),
-                        );
+                        let offset = end.unwrap_or(Ok(it.offset));
+                        each.push((id, check_leader(it.error_code, None).and(offset)));
                     }
                 }
-                Ok(each)
+                Ok(Each::from_iter(each))
             })
         })
     }

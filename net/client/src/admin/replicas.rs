@@ -50,6 +50,11 @@ impl LogDir {
         self.replicas.iter().map(|replica| replica.bytes).fold(0, u64::saturating_add)
     }
 
+    /// Its replicas, in runs of one topic.
+    pub(super) fn by_topic(&self) -> impl Iterator<Item = &[Replica]> {
+        self.replicas.chunk_by(|a, b| a.id.topic == b.id.topic)
+    }
+
     /// The bytes of its volume that are neither free nor in its replicas.
     pub fn other_bytes(&self) -> Option<u64> {
         Some(self.total_bytes?.saturating_sub(self.usable_bytes?).saturating_sub(self.bytes()))

@@ -127,17 +127,27 @@ impl Admin {
         &mut self,
         ids: &[TopicPartition],
     ) -> Result<Each<TopicPartition, To>> {
-        if ids.iter().any(|id| self.leader(id).is_err()) {
-            let mut names = Vec::from_iter(ids.iter().map(|id| id.topic.as_str()));
-            names.dedup();
-            self.metadata(Some(&names))?;
+        let topics = || ids.chunk_by(|a, b| a.topic == b.topic);
+        let leaders = |admin: &Admin| {
+            let mut all = Vec::with_capacity(ids.len());
+            for of_topic in topics() {
+                let known = admin.leaders.get(&of_topic[0].topic);
+                all.extend(of_topic.iter().map(|id| Admin::leader(known, id)));
+            }
+            all
+        };
+        let mut known = leaders(self);
+        if known.iter().any(Result::is_err) {
+            self.metadata(Some(&Vec::from_iter(topics().map(|it| it[0].topic.as_str()))))?;
+            known = leaders(self);
         }
-        Ok(ids.iter().map(|id| (id.clone(), self.leader(id))).collect())
+        Ok(ids.iter().cloned().zip(known).collect())
     }
 
-    fn leader(&self, id: &TopicPartition) -> Result<To> {
+    /// The leader of a partition, among those that are `known` of its topic.
+    fn leader(known: Option<&Result<Vec<Option<i32>>>>, id: &TopicPartition) -> Result<To> {
         let unknown = ErrorCode::UnknownTopicOrPartition;
-        let leaders = self.leaders.get(&id.topic).ok_or(unknown)?.as_ref().map_err(Clone::clone)?;
+        let leaders = known.ok_or(unknown)?.as_ref().map_err(Clone::clone)?;
         let leader = leaders.get(id.partition as usize).ok_or(unknown)?;
         Ok(To::Broker(leader.ok_or(ErrorCode::LeaderNotAvailable)?))
     }

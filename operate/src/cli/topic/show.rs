@@ -4,7 +4,7 @@ use ::config::units::{bytes, count, plural};
 use client::admin::{Admin, OffsetSpec, Resource, TierBytes, Topic, health, health_with};
 use serde_json::json;
 
-use crate::cli::output::{list, or_dash, progress, table};
+use crate::cli::output::{Format, list, or_dash, progress, table};
 use crate::cli::{Connection, Outcome, config, status};
 
 /// The settings that are shown even where the topic does not set them.
@@ -33,11 +33,14 @@ pub(super) fn all(connection: &Connection, admin: &mut Admin, internal: bool) ->
         );
         let (partitions, replicas) = (topic.partitions.len(), replication_factor(topic));
         let remote = TierBytes::sum(&healing, Some(&topic.name)).map(|it| it.remote_bytes);
-        values.push(json!({
-            "name": topic.name, "internal": topic.internal, "partitions": partitions,
-            "replication_factor": replicas, "bytes": size, "problems": problems,
-            "remote_bytes": remote,
-        }));
+        if connection.format == Format::Json {
+            values.push(json!({
+                "name": topic.name, "internal": topic.internal, "partitions": partitions,
+                "replication_factor": replicas, "bytes": size, "problems": problems,
+                "remote_bytes": remote,
+            }));
+            continue;
+        }
         let [size, remote] = [size, remote].map(|it| or_dash(it.map(bytes)));
         rows.push([
             topic.name.clone(),

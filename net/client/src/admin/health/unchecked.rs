@@ -20,8 +20,8 @@ pub(super) fn unlisted<'a>(
     topics: &[Topic],
 ) -> BTreeSet<&'a str> {
     let listed = BTreeSet::from_iter(topics.iter().map(|it| it.name.as_str()));
-    let replicas = dirs.values().flatten().flatten().flat_map(|dir| &dir.replicas);
-    replicas.map(|it| it.id.topic.as_str()).filter(|name| !listed.contains(name)).collect()
+    let replicas = dirs.values().flatten().flatten().flat_map(LogDir::by_topic);
+    replicas.map(|run| run[0].id.topic.as_str()).filter(|name| !listed.contains(name)).collect()
 }
 
 /// The brokers that cannot look for lost records, unused copies, hanging transactions and expiring certificates.
