@@ -15,7 +15,7 @@
 //! `routing` (the journal or the segment), `rounds` (flushes that share a commit),
 //! `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
 //! elsewhere), [`truncation`] (taking back the end), `cut_copy` (keeping that end), `exact_cut` (within a batch),
-//! [`read`], [`time`] (lookups by timestamp), `own_files` (small files beside the segments),
+//! [`read`], [`time`] and `pauses` (lookups by timestamp), `own_files` (small files beside the segments),
 //! [`transactions`], `cursor` and `walk` (checking stored batches), [`scrub`] and [`repair`] (finding and mending damage),
 //! `files` (which stay open), [`recovery`] (open after a crash),
 //! [`retention`], `checkpoints` (tiny facts that survive), `start_marker` (a new start without one),
@@ -76,6 +76,7 @@ mod journaled;
 mod observer;
 mod outline;
 mod own_files;
+mod pauses;
 mod permits;
 mod prefetch;
 mod prefix;
@@ -315,6 +316,7 @@ pub(crate) struct State<E: Env> {
     /// See [`Log::ending_transaction`].
     pub ends_transaction: bool,
     pub ages: ages::Ages,
+    pub pauses: pauses::Pauses,
     pub damage: damage::Damage,
     pub counters: Counters,
 }
@@ -738,6 +740,7 @@ impl<E: Env> State<E> {
             truncating: false,
             ends_transaction: false,
             ages: ages::Ages::default(),
+            pauses: pauses::Pauses::default(),
             damage: damage::Damage::default(),
             counters: Counters::default(),
         }

@@ -138,6 +138,9 @@ impl<E: Env> Inner<E> {
         if segment.finished.get() && self.max_timestamp(segment).await?.1 < Some(from_time) {
             return Ok(None);
         }
+        if let Some(timed) = self.state.borrow().after_pause(segment.base, from_time) {
+            return Ok((timed.offset < bound).then_some(timed));
+        }
         let start = self.state.borrow().start;
         self.ensure_index(segment).await?;
         let (max, at) = {

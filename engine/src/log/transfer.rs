@@ -13,6 +13,7 @@ use std::rc::Rc;
 
 use super::ages::Ages;
 use super::compact::state::Compaction;
+use super::pauses::Pauses;
 use super::{CheckpointState, Counters, Holes, Inner, Log, Shared, State, Watches};
 use crate::config::LogConfig;
 use crate::env::Env;
@@ -51,6 +52,7 @@ pub struct DetachedLog {
     holes: Holes,
     compaction: Compaction,
     ages: Ages,
+    pauses: Pauses,
     counters: Counters,
 }
 
@@ -143,6 +145,7 @@ impl<E: Env> Log<E> {
             holes,
             compaction,
             ages,
+            pauses,
             counters,
             status: _,
             queue: _,
@@ -169,6 +172,7 @@ impl<E: Env> Log<E> {
             holes,
             compaction,
             ages,
+            pauses,
             counters,
         }
     }
@@ -184,6 +188,7 @@ impl<E: Env> Log<E> {
             progress: log.progress,
             compaction: log.compaction,
             ages: log.ages,
+            pauses: log.pauses,
             counters: log.counters,
             ..State::opened(config, offsets, segments, known, holes)
         };

@@ -368,6 +368,10 @@ impl<E: Env> State<E> {
         if let Some(index) = &mut *segment.index.borrow_mut()
             && segment.indexed.get() == pos
         {
+            if index.skipped().is_empty() {
+                let before = index.max_timestamp().unwrap_or(Timestamp(i64::MIN));
+                self.note_pause(before, header, batch);
+            }
             index.on_batch(at, pos as u32, len as u32, header.max_timestamp());
             Ended::by(batch).into_iter().for_each(|ended| index.on_marker(Ended { at, ..ended }));
             segment.indexed.set(pos + len);

@@ -10,6 +10,7 @@ mod kafka_bytes;
 mod lookups;
 mod model;
 mod owners;
+mod pauses;
 mod races;
 mod repair;
 mod reserve;
