@@ -188,7 +188,7 @@ fn run(seed: u64) {
     broker.client(async |client| {
         let on = client.connect().await;
         for topic in ["all", "one", "txn"] {
-            create_named(&on, topic, PARTITIONS as i32, &[("compression.type", "snappy")]).await;
+            create_named(&on, topic, PARTITIONS as i32, &[("compression.type", "gzip")]).await;
         }
         find(&client, &on).await;
         on.call(&FindCoordinatorRequest { key: "x", key_type: 1, ..Default::default() }, 2).await;
