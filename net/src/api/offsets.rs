@@ -25,7 +25,7 @@ use wire::{
 use super::admin;
 use super::context::RequestContext;
 use crate::broker::admission::queues::{Work, unless_left};
-use crate::broker::partitions::IdMap;
+use crate::broker::id_map::IdMap;
 use crate::broker::partitions::query::{Found, Point, Query, QueryResult};
 use crate::broker::shard::Shard;
 use crate::broker::{deadline, errors};
@@ -88,7 +88,7 @@ pub(crate) async fn list_offsets<E: NetEnv>(
         (context.tenant(), image.cluster().usage().replicas_of(shard.options().me));
     let mut topics: Vec<(&str, Vec<list_offsets::ResponsePartition>)> = Vec::new();
     // The places in `topics` of the partitions that this broker leads, and of those that their owners are asked about.
-    let (mut places, mut asked, mut asks) = (IdMap::default(), Vec::new(), Vec::new());
+    let (mut places, mut asked, mut asks) = (IdMap::<_>::default(), Vec::new(), Vec::new());
     for topic in request.topics.iter() {
         let denied = context.authorize(Operation::Describe, Resource::Topic(topic.name)).err();
         let known = image.topic(topic.name);

@@ -74,8 +74,6 @@ pub(crate) mod transfer;
 mod unopened;
 pub(crate) mod work;
 
-pub(crate) use table::{IdHasher, IdMap};
-
 use pending_moves::Moves;
 use recount::Recount;
 use stale::{Stale, is_spare};

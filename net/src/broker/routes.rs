@@ -7,15 +7,14 @@
 //! With the fixed placement nothing moves, and a lease costs nothing.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashMap};
-use std::hash::BuildHasherDefault;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use engine::ids::{TopicId, TopicPartition};
 use engine::wait::Watch;
 use smallvec::SmallVec;
 
-use crate::broker::partitions::IdHasher;
+use crate::broker::id_map::IdMap;
 use crate::broker::placement::Placement;
 
 /// The list of leases is cleared of those that have ended when it has doubled, and is at least so long.
@@ -55,7 +54,7 @@ pub(crate) struct Routes {
     /// `None` if partitions move.
     fixed: Option<Arc<Placement>>,
     /// By the partition's index. Each begins on shard 0, and needs no entry until it has moved.
-    owners: RefCell<HashMap<TopicId, Vec<u16>, BuildHasherDefault<IdHasher>>>,
+    owners: RefCell<IdMap<Vec<u16>, TopicId>>,
     /// The number of active shards: the first ones.
     width: Cell<usize>,
     /// Rises when an owner or the width has changed.

@@ -1,7 +1,6 @@
 //! The table of a shard's partitions. It is ordered for the rounds over all, and has a hash index for requests.
 
-use std::collections::{BTreeMap, HashMap};
-use std::hash::{BuildHasherDefault, Hasher};
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -10,28 +9,7 @@ use engine::ids::TopicPartition;
 use engine::wait::Watch;
 use replication::Partition;
 
-/// A map by partition. Only for partitions that exist: a client cannot choose their ids, and so no collisions.
-pub(crate) type IdMap<V> = HashMap<TopicPartition, V, BuildHasherDefault<IdHasher>>;
-
-/// A folded multiplication for each word. It has no seed, so a simulation repeats.
-#[derive(Default)]
-pub(crate) struct IdHasher(u64);
-
-impl Hasher for IdHasher {
-    #[inline]
-    fn write(&mut self, bytes: &[u8]) {
-        for chunk in bytes.chunks(8) {
-            let mut word = [0; 8];
-            word[..chunk.len()].copy_from_slice(chunk);
-            let product = u128::from(self.0 ^ u64::from_le_bytes(word)) * 0x9e37_79b9_7f4a_7c15;
-            self.0 = product as u64 ^ (product >> 64) as u64;
-        }
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
-}
+use crate::broker::id_map::IdMap;
 
 /// The state of a partition on its shard.
 pub(super) enum ReplicaState<E: Env> {

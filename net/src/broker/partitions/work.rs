@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::ids::TopicPartition;
 
-use super::table::IdMap;
+use crate::broker::id_map::IdMap;
 
 /// An append, a read or a coordinator's request costs as much as so many bytes.
 const STEP_BYTES: u64 = 8 << 10;

@@ -24,9 +24,9 @@ use std::time::Duration;
 use engine::wait::Subscription;
 use futures_lite::future::{self, BoxedLocal};
 
+use crate::broker::id_map::IdMap;
 use crate::broker::partitions::read;
 use crate::broker::partitions::read::{Events, Ready, SlotRead};
-use crate::broker::partitions::table::IdMap;
 use crate::broker::shard::Shard;
 use crate::broker::shard::calls::Awaited;
 use crate::env::NetEnv;
