@@ -35,6 +35,8 @@ pub enum TransferMutant {
     LeaseStaysBehind,
     /// Writes are held while slow reads of files run out.
     ScansHoldWrites,
+    /// A parked shard admits a connection by the image that it had when it fell asleep.
+    AcceptsWithOldImage,
 }
 
 /// A log between two stores.

@@ -6,7 +6,7 @@
 //! [`mesh`].
 //!
 //! * `start` builds a shard, `image` applies the cluster's metadata to it, `width` sizes its limits, and
-//!   `queries` asks the other shards.
+//!   `queries` asks the other shards. A parked shard finds its images in a `mailbox`.
 //! * [`forwarded`] appends for other shards, and `ready_set` tells a consumer or follower which partitions have changed.
 //! * [`isr`] and `decide` talk to the controller. `handover` gives up leaderships that no follower reaches.
 //! * `background` begins the rounds of maintenance, and `scrubber` those of the scrub. [`strays`] removes leftover files, `audit` finds
@@ -43,6 +43,7 @@ pub(crate) mod handover;
 mod image;
 pub mod isr;
 pub(crate) mod key_stores;
+mod mailbox;
 pub mod mesh;
 mod queries;
 pub(crate) mod ready_set;
@@ -102,6 +103,7 @@ pub(crate) struct Inner<E: NetEnv> {
     /// The memory that connections hold on this shard.
     pub budget: Budget,
     pub spare: Spare,
+    mailboxes: mailbox::Mailboxes,
     on_image: fn(&Shard<E>, &Delta),
 }
 

@@ -83,7 +83,9 @@ impl<E: NetEnv> Acceptor<E> {
             // Each shard has a thread for handshakes, and a part of the backlog.
             let needs_all = self.has_tls || self.backlog.borrow().len() > 0;
             listener.prefer_first(if needs_all { shard.count } else { shard.routes.width() });
-            match listener.accept().await {
+            let accepted = listener.accept().await;
+            shard.catch_up_for_connection();
+            match accepted {
                 Ok(stream) if self.admits_brokers() => self.on_peer(stream),
                 // This comes first: a connection that is refused must not use up the broker's rate.
                 Ok(stream) => {
@@ -176,6 +178,7 @@ impl<E: NetEnv> Acceptor<E> {
 
     async fn sleep(&self, pause: Duration) {
         self.shard.env().sleep_until(self.shard.env().now().after(pause)).await;
+        self.shard.catch_up_for_connection();
     }
 
     /// Counts a client's connection, and starts its task. Its address may have got others while it waited.

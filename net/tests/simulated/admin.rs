@@ -32,7 +32,7 @@ use wire::{
 };
 
 #[path = "admin/settings.rs"]
-mod settings;
+pub mod settings;
 #[path = "admin/special.rs"]
 mod special;
 #[path = "admin/steering.rs"]

@@ -14,9 +14,11 @@ use futures_lite::future::zip;
 use wire::end_txn::{EndTxnRequest, EndTxnResponse};
 use wire::find_coordinator::FindCoordinatorRequest;
 use wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use wire::metadata::MetadataRequest;
 use wire::produce::{ProduceRequest, ProduceResponse, RequestPartition, RequestTopic};
 use wire::{ErrorCode, Records, fetch};
 
+use crate::admin::settings::give;
 use crate::broker::{Broker, Client, Connection};
 use crate::consumer_groups::{beat, find, joining, living};
 use crate::costly::create_named;
@@ -267,6 +269,26 @@ fn beside_slow_reads(seed: u64) {
     });
 }
 
+/// A limit on connections is the last of several changes, through which the parked shards have slept.
+fn after_changes(seed: u64) {
+    Broker::start(seed, 4, &[("shards.placement", "auto")]).client(async |client| {
+        let on = client.connect().await;
+        client.sleep(Duration::from_secs(2)).await;
+        create_named(&on, "first", 1, &[]).await;
+        assert_eq!(give(&on, "", "max.connections.per.ip", Some("1")).await, ErrorCode::None);
+        for _ in 0..8 {
+            let further = client.connect().await;
+            further.send(&MetadataRequest::default(), 12).await;
+            assert!(further.receive(12).await.is_none(), "AnsweredChangesHold");
+        }
+    });
+}
+
+#[test]
+fn parked_shards_know_each_change_that_was_answered() {
+    each_seed(8, after_changes);
+}
+
 #[test]
 fn slow_reads_hold_no_write() {
     each_seed(3, beside_slow_reads);
@@ -290,4 +312,9 @@ fn mutants_are_caught() {
         Ok::<(), String>(())
     });
     assert!(how.contains("WritesWaitForOneFlush"), "{how}");
+    let how = seeds::catch(TransferMutant::AcceptsWithOldImage, |seed| {
+        after_changes(seed);
+        Ok::<(), String>(())
+    });
+    assert!(how.contains("AnsweredChangesHold"), "{how}");
 }

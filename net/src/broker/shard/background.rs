@@ -70,7 +70,9 @@ async fn purge_everywhere<E: NetEnv>(shard: &Shard<E>, topics: &[TopicId]) {
         shard.partitions().purge(&all).await;
         all.iter().for_each(|topic| shard.routes.forget(*topic));
     };
-    let calls: Vec<_> = shard.others().map(|other| shard.call(other, purge.clone())).collect();
+    let leave = |to: &usize| shard.0.mailboxes.leave(*to, |mail| mail.purged.extend(topics));
+    let awake = shard.others().filter(|to| !leave(to));
+    let calls = Vec::from_iter(awake.map(|other| shard.call(other, purge.clone())));
     purge(shard).await;
     for call in calls {
         call.answer().await;

@@ -143,13 +143,23 @@ impl<E: NetEnv> Shard<E> {
         }
     }
 
-    /// Gives every shard the image, and returns when all have taken it. A client that learns that a
+    /// Gives every shard the image, and returns when all have it. A client that learns that a
     /// topic exists can then use it on any connection.
     pub async fn publish(&self, image: Arc<Image>) {
         let _turn = self.metadata.publishing.take().await;
         self.take_image(image.clone());
-        for call in self.call_others(|shard| shard.take_image(image)) {
-            call.answer().await;
+        let mailboxes = &self.0.mailboxes;
+        let take = |to| {
+            let image = image.clone();
+            let take = move |shard: &Shard<E>| {
+                shard.take_image(image);
+                shard.open_mailbox()
+            };
+            (to, self.call_now(to, take))
+        };
+        let leave = |to: &usize| mailboxes.leave(*to, |mail| mail.image = Some(image.clone()));
+        for (to, call) in Vec::from_iter(self.others().filter(|to| !leave(to)).map(take)) {
+            call.answer().await.into_iter().for_each(|mailbox| mailboxes.keep(to, mailbox));
         }
     }
 }

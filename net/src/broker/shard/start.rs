@@ -13,6 +13,7 @@ use crate::broker::admission::fetch_session::Sessions;
 use crate::broker::context::ShardContext;
 use crate::broker::options::Options;
 use crate::broker::partitions::Partitions;
+use crate::broker::shard::mailbox::Mailboxes;
 use crate::broker::shard::mesh::Mesh;
 use crate::broker::shard::{Call, Inner, IsrChanges, Shard, ShardEnds};
 use crate::env::NetEnv;
@@ -54,11 +55,15 @@ impl<E: NetEnv> Shard<E> {
                 deciding: Semaphore::new(DECIDING_MAX),
                 budget,
                 spare: Spare::default(),
+                mailboxes: Mailboxes::default(),
                 on_image,
             }
         }));
         let serving = shard.clone();
-        let serve = move |_, Call(begin), answering| begin(serving.clone(), answering);
+        let serve = move |_, Call(begin), answering| {
+            serving.catch_up();
+            begin(serving.clone(), answering)
+        };
         shard.0.mesh.replace(Some(Mesh::start(env, ends, serve)));
         if index != 0 {
             shard.control_through_first();

@@ -576,6 +576,11 @@ impl<E: Env> Stores<E> {
         }
     }
 
+    /// Whether [`Stores::finish_extents`] may have to wait.
+    pub(crate) fn is_storing_extents(&self) -> bool {
+        self.extents.iter().any(|extents| !extents.background.is_free())
+    }
+
     /// Waits for the extents that are being stored. One could create the file of a deleted topic again.
     pub(crate) async fn finish_extents(&self) {
         for (_, extents) in self.extents.iter().enumerate().filter(|(at, _)| !self.has_failed(*at))

@@ -185,7 +185,7 @@ fn settings_of_kafka_topics_are_taken_as_they_are() {
 }
 
 /// Changes one setting of a broker, or of all (`""`).
-async fn give(on: &Connection, broker: &str, name: &str, value: Option<&str>) -> ErrorCode {
+pub async fn give(on: &Connection, broker: &str, name: &str, value: Option<&str>) -> ErrorCode {
     let config_operation = if value.is_some() { SET } else { DELETE };
     let configs = [ChangedEntry { name, config_operation, value }];
     let resources = [Change {
