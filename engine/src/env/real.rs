@@ -460,12 +460,14 @@ fn entries(path: PathBuf) -> io::Result<Vec<Entry>> {
     for entry in fs::read_dir(path)? {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
-        let metadata = match entry.metadata() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            metadata => metadata?,
-        };
-        let is_dir = metadata.is_dir();
-        entries.push(Entry { name, is_dir, len: if is_dir { 0 } else { metadata.len() } });
+        let described = entry.file_type().and_then(|kind| {
+            let len = if kind.is_dir() { 0 } else { entry.metadata()?.len() };
+            Ok(Entry { name, is_dir: kind.is_dir(), len })
+        });
+        match described {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            described => entries.push(described?),
+        }
     }
     entries.sort();
     Ok(entries)

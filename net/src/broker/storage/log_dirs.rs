@@ -779,29 +779,33 @@ pub(crate) async fn stored<E: Env>(env: &E, dir: &Path) -> io::Result<Vec<(Topic
     copies(env, dir, is_whole).await
 }
 
+/// The directories of topics that are listed at a time. Their threads then need no wake-up for each.
+const LISTED_MAX: usize = 4;
+
 /// The directories of partitions whose names have a `kind`.
 pub(crate) async fn copies<E: Env, T>(
     env: &E,
     dir: &Path,
     kind: impl Fn(&Path) -> Option<T>,
 ) -> io::Result<Vec<(TopicPartition, T)>> {
-    let mut found = Vec::new();
-    for topic in env.list(dir).await?.into_iter().filter(|entry| entry.is_dir) {
-        let Some(id) = TopicId::parse(&topic.name) else { continue };
-        let entries = match env.list(&dir.join(&topic.name)).await {
-            // Another shard is removing it.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            entries => entries?,
-        };
-        found.extend(entries.iter().filter_map(|entry| {
-            let path = Path::new(&entry.name);
-            let index = entry.name.split('.').next()?.parse().ok()?;
-            let id = TopicPartition { topic: id, partition: PartitionIndex(index) };
-            Some((id, kind(path)?))
-        }));
+    let of_topic = async |name: String, topic| {
         env.maybe_yield().await;
-    }
-    Ok(found)
+        let mut names = match env.names(&dir.join(name)).await {
+            // Another shard is removing it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            names => names?,
+        };
+        names.sort_unstable();
+        let copy = |name: &String| {
+            let partition = PartitionIndex(name.split('.').next()?.parse().ok()?);
+            Some((TopicPartition { topic, partition }, kind(Path::new(name))?))
+        };
+        Ok(Vec::from_iter(names.iter().filter_map(copy)))
+    };
+    let topics = env.list(dir).await?.into_iter().filter(|entry| entry.is_dir);
+    let each = topics.filter_map(|it| TopicId::parse(&it.name).map(|id| of_topic(it.name, id)));
+    let found: io::Result<Vec<_>> = overlapped(LISTED_MAX, each).await.into_iter().collect();
+    Ok(found?.into_iter().flatten().collect())
 }
 
 /// `dir/<topic id>`.
