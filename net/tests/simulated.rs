@@ -44,6 +44,8 @@ mod rights;
 mod shard_moves;
 #[path = "simulated/sim_cluster.rs"]
 mod sim_cluster;
+#[path = "simulated/thin_reads.rs"]
+mod thin_reads;
 
 use engine::env::sim::seeds;
 

@@ -121,6 +121,22 @@ impl<E: Env> Log<E> {
         segment.is_some_and(|it| it.tail.borrow().has(from))
     }
 
+    /// An upper bound of the bytes that a read from `from` can give now, or `most` if that is less.
+    pub fn bytes_from(&self, from: Offset, most: usize) -> usize {
+        let segments = &self.0.state.borrow().segments;
+        let at = segments.partition_point(|it| it.base <= from).saturating_sub(1);
+        let entry = segments[at].index.borrow().as_ref().and_then(|it| it.at_or_before(from));
+        let (before, mut bytes) = (entry.map_or(0, |(pos, _)| u64::from(pos)), 0u64);
+        for segment in segments.range(at..) {
+            bytes += segment.size.get();
+            if bytes.saturating_sub(before) >= most as u64 {
+                return most;
+            }
+        }
+        // The index is a hint, and a read that finds it wrong builds it anew.
+        bytes.checked_sub(before).filter(|it| *it > 0).map_or(most, |it| it as usize)
+    }
+
     /// Gives `take` the slices of such a read, and returns the offset for the next one. `None`: it is not cached.
     pub fn read_cached(
         &self,

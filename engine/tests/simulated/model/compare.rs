@@ -62,6 +62,7 @@ impl World {
         let chunk = self.log.read(Offset::new(from), limit).await.unwrap();
         let bytes: Vec<u8> = chunk.slices.iter().flat_map(|slice| slice.to_vec()).collect();
         assert_eq!(bytes.len(), chunk.bytes);
+        assert!(chunk.bytes <= self.log.bytes_from(Offset::new(from), usize::MAX), "from {from}");
         let first = self.visible.partition_point(|batch| batch.end <= from);
         let read = split(&bytes);
         for ((base, end, bytes), expected) in read.iter().zip(&self.visible[first..]) {

@@ -2,7 +2,10 @@
 //!
 //! The owners first give what their caches have, each within its share of the limit. Partitions that have records
 //! and got none then get *grants*, in the request's order. Only their shards read, side by side. The bytes that a
-//! grant leaves go to the next round.
+//! grant leaves go to the next round. A thin partition demands little, so thousands of them need few rounds.
+
+/// Most grants of one round. Their partitions cannot move to another shard until it ends.
+const GRANTS_MAX: usize = 1_024;
 
 /// A partition after its last read.
 #[derive(Clone, Copy, Debug)]
@@ -11,7 +14,7 @@ pub(crate) struct Demand {
     pub bytes: usize,
     /// It has records behind those.
     pub has_more: bool,
-    /// The client's limit for it.
+    /// The most bytes that a read can give it.
     pub bytes_max: usize,
 }
 
@@ -53,7 +56,7 @@ impl Grants {
         drop(granted);
         let (mut left, mut is_first) = (self.left, !self.has_batches);
         self.round.start = self.round.end;
-        while self.round.end < count && (left > 0 || is_first) {
+        while self.round.end < count && (left > 0 || is_first) && self.granted.len() < GRANTS_MAX {
             let (at, Demand { mut bytes, has_more, bytes_max }) =
                 (self.round.end, demand(self.round.end));
             if bytes == 0 && has_more && (bytes_max > 0 || is_first) {
@@ -97,6 +100,12 @@ mod tests {
     #[test]
     fn unused_bytes_go_to_the_next_partitions() {
         assert_eq!(rounds(40, &[(0, 10); 6]), [[(0, 40)], [(1, 30)], [(2, 20)], [(3, 10)]]);
+    }
+
+    #[test]
+    fn a_long_round_is_divided() {
+        let rounds = rounds(1 << 20, &[(0, 10); GRANTS_MAX + 1]);
+        assert_eq!((rounds[0].len(), &rounds[1..]), (GRANTS_MAX, &[vec![(GRANTS_MAX, 40)]][..]));
     }
 
     #[test]

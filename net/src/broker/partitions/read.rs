@@ -171,17 +171,20 @@ pub(crate) struct SlotRead {
     pub rank: u64,
     pub spec: ReadSpec,
     pub part: ReadPart,
+    /// The client's limit, or less if that is enough for all that the log had.
+    bytes_max: usize,
 }
 
 impl SlotRead {
     /// A read that has not run yet.
     pub(crate) fn new(slot: u32, rank: u64, spec: ReadSpec) -> SlotRead {
-        SlotRead { slot, rank, spec, part: ReadPart::unavailable(Unavailable::Unknown) }
+        let part = ReadPart::unavailable(Unavailable::Unknown);
+        SlotRead { slot, rank, spec, part, bytes_max: spec.bytes_max }
     }
 
     pub(crate) fn demand(&self) -> Demand {
         let (bytes, has_more) = (self.part.bytes(), self.part.has_more(&self.spec));
-        Demand { bytes, has_more, bytes_max: self.spec.bytes_max }
+        Demand { bytes, has_more, bytes_max: self.bytes_max }
     }
 }
 
@@ -199,7 +202,7 @@ pub(crate) async fn read_cached<E: NetEnv>(
             partitions.cx.env().maybe_yield().await;
         }
         partitions.prefetch(round.iter().map(|read| (read.spec.id, 0)));
-        for SlotRead { slot, spec, part, .. } in round {
+        for SlotRead { slot, spec, part, bytes_max: demanded, .. } in round {
             let partition = match readable(partitions, spec).await {
                 Ok(partition) => partition,
                 Err(why) => {
@@ -242,6 +245,11 @@ pub(crate) async fn read_cached<E: NetEnv>(
                 }
                 left = left.saturating_sub(part.bytes());
                 partitions.work.on_step(spec.id, part.bytes());
+            }
+            if has_more && part.bytes() == 0 {
+                // A read may stop at half of its limit.
+                let stored = partition.log().bytes_from(spec.from, spec.bytes_max);
+                *demanded = spec.bytes_max.min(2 * stored);
             }
         }
     }
