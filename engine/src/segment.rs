@@ -78,6 +78,8 @@ pub(crate) struct Segment<E: Env> {
     /// The same for the log's writer, which does not use `file`.
     output: RefCell<Option<Rc<Output<E>>>>,
     pub has_had_output: Cell<bool>,
+    /// Its `file` counts among those of the shard's readers, whether it is open or not.
+    pub is_listed: Cell<bool>,
     /// The most bytes that the writer has given the file, padding and reserved space included.
     pub allocated: Cell<u64>,
     /// The writer has yet to cut those off.
@@ -255,6 +257,11 @@ impl<E: Env> Segment<E> {
         if !self.replaced.get() && is_only_read {
             self.file.take();
         }
+        self.close_flushed_output();
+    }
+
+    /// The same for the writer's handle alone.
+    pub(crate) fn close_flushed_output(&self) {
         if !self.dirty.get() {
             // A flush in flight has cleared `dirty`, and still needs the handle's last block to be known.
             self.output.borrow_mut().take_if(|output| Rc::strong_count(output) == 1);

@@ -29,7 +29,7 @@ const SPARED_MAX: usize = 64;
 
 /// The open files of the logs that share a device.
 pub(super) struct OpenFiles<E: Env> {
-    /// The segments that readers have opened.
+    /// The segments that readers have opened, each once.
     read: RefCell<Vec<Weak<Segment<E>>>>,
     /// Each log holds a clone.
     pub logs: Rc<()>,
@@ -116,7 +116,10 @@ impl<E: Env> Shared<E> {
         let kept = most.saturating_sub(room + (most / 16).min(CLOSED_AT_ONCE_MAX));
         while read.len() > kept {
             let at = env.random() % read.len() as u64;
-            read.swap_remove(at as usize).upgrade().inspect(|it| it.close());
+            if let Some(segment) = read.swap_remove(at as usize).upgrade() {
+                segment.is_listed.set(false);
+                segment.close();
+            }
         }
     }
 
@@ -131,7 +134,10 @@ impl<E: Env> Shared<E> {
         for log in oldest {
             let active = log.state.borrow().active().clone();
             if !active.dirty.get() && !active.has_work() {
-                active.close();
+                match active.is_listed.get() {
+                    true => active.close_flushed_output(),
+                    false => active.close(),
+                }
                 log.release_unused_claim();
             }
         }
@@ -220,10 +226,11 @@ impl<E: Env> Inner<E> {
         self.shared.close_surplus(&self.env, 0);
     }
 
-    /// Gives up the claim, unless the active segment is open or has to be.
+    /// Gives up the claim, unless the active segment is open for more than readers, or has to be.
     pub(super) fn release_unused_claim(&self) {
         let active = self.state.borrow().active().clone();
-        if !active.is_open() && active.output().is_none() && !active.has_work() {
+        let is_only_read = !active.is_open() || active.is_listed.get() && !active.dirty.get();
+        if is_only_read && active.output().is_none() && !active.has_work() {
             self.claim.take();
         }
     }
@@ -241,10 +248,11 @@ impl<E: Env> Inner<E> {
     /// A segment's file, for a read. It may close others, whose readers keep their files.
     pub(super) async fn file_to_read(&self, segment: &Rc<Segment<E>>) -> io::Result<Rc<E::File>> {
         let is_new = !segment.is_open();
-        if is_new {
+        if is_new && !segment.is_listed.get() {
             self.shared.close_flushed();
             self.shared.close_surplus(&self.env, 1);
             self.shared.files.read.borrow_mut().push(Rc::downgrade(segment));
+            segment.is_listed.set(true);
         }
         let file = segment.file(&self.env, &self.dir).await?;
         if is_new && self.writeback().is_direct && !segment.finished.get() {

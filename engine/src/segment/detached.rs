@@ -48,6 +48,7 @@ impl<E: Env> Segment<E> {
             begun,
             gone,
             file: _,
+            is_listed: _,
             output: _,
             wants_trim: _,
             prefetched: _,

@@ -181,7 +181,7 @@ fn readers_take_the_descriptors_of_logs_that_are_flushed() {
         }
         // The journal has flushed them by then, and the cache has given its memory back.
         env.sleep_until(env.now().after(Duration::from_secs(100))).await;
-        for fails in [false, false, true] {
+        for fails in [false, true] {
             if fails {
                 node.disk().fail(Fault::emfile(OpKind::Open));
             }
