@@ -8,28 +8,37 @@ use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// Most entries in one chunk; a fuller one is split in halves.
+/// The usual size of a chunk, which suits up to 100,000 entries.
 const CHUNK_ENTRIES_MAX: usize = 256;
-/// Two neighbours that together hold no more than this become one.
-const CHUNK_ENTRIES_MERGE: usize = CHUNK_ENTRIES_MAX / 2;
 
 type Chunk<K, V> = Arc<Vec<(K, V)>>;
 
 /// A sorted map with cheap copies. `K` and `V` should be cheap to clone (ids, `Arc`s).
+///
+/// A chunk of over `CHUNK` entries is split in halves, and two neighbours with half as many become one.
 #[derive(Clone, Debug)]
-pub struct SharedMap<K, V> {
+pub struct SharedMap<K, V, const CHUNK: usize = CHUNK_ENTRIES_MAX> {
     /// In order, none empty.
     chunks: Vec<Chunk<K, V>>,
     len: usize,
 }
 
-impl<K, V> Default for SharedMap<K, V> {
+impl<K, V, const CHUNK: usize> Default for SharedMap<K, V, CHUNK> {
     fn default() -> Self {
         SharedMap { chunks: Vec::new(), len: 0 }
     }
 }
 
-impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
+impl<K: PartialEq, V: PartialEq, const CHUNK: usize> PartialEq for SharedMap<K, V, CHUNK> {
+    fn eq(&self, other: &Self) -> bool {
+        let [ours, theirs] = [self, other].map(|it| it.chunks.iter().flat_map(|chunk| &**chunk));
+        ours.eq(theirs)
+    }
+}
+
+impl<K: Eq, V: Eq, const CHUNK: usize> Eq for SharedMap<K, V, CHUNK> {}
+
+impl<K: Ord + Clone, V: Clone, const CHUNK: usize> SharedMap<K, V, CHUNK> {
     /// How many entries.
     pub fn len(&self) -> usize {
         self.len
@@ -45,8 +54,16 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        self.get_key_value(key).map(|(_, value)| value)
+    }
+
+    /// The stored key that equals `key`, and its value.
+    pub fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
         let (chunk, found) = self.find(key);
-        found.ok().map(|at| &self.chunks[chunk][at].1)
+        found.ok().map(|at| &self.chunks[chunk][at]).map(|(key, value)| (key, value))
     }
 
     /// Whether `key` has a value.
@@ -73,7 +90,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
                 }
                 let chunk = Arc::make_mut(&mut self.chunks[at_chunk]);
                 chunk.insert(at, (key, value));
-                if chunk.len() > CHUNK_ENTRIES_MAX {
+                if chunk.len() > CHUNK {
                     let half = chunk.split_off(chunk.len() / 2);
                     self.chunks.insert(at_chunk + 1, Arc::new(half));
                 }
@@ -95,7 +112,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         if chunk.is_empty() {
             self.chunks.remove(at_chunk);
         } else if at_chunk + 1 < self.chunks.len()
-            && self.chunks[at_chunk].len() + self.chunks[at_chunk + 1].len() <= CHUNK_ENTRIES_MERGE
+            && self.chunks[at_chunk].len() + self.chunks[at_chunk + 1].len() <= CHUNK / 2
         {
             let next = self.chunks.remove(at_chunk + 1);
             Arc::make_mut(&mut self.chunks[at_chunk]).extend(next.iter().cloned());
@@ -106,6 +123,16 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     /// All entries, in order.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.chunks.iter().flat_map(|chunk| chunk.iter().map(|(key, value)| (key, value)))
+    }
+
+    /// All keys, in order.
+    pub fn keys(&self) -> impl Iterator<Item = &K> {
+        self.iter().map(|(key, _)| key)
+    }
+
+    /// All values, in the order of their keys.
+    pub fn values(&self) -> impl Iterator<Item = &V> {
+        self.iter().map(|(_, value)| value)
     }
 
     /// Entries from `start` (inclusive) on, in order.
@@ -138,8 +165,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         same: impl Fn(&V, &V) -> bool,
         mut each: impl FnMut(&'a K, Option<&'a V>, Option<&'a V>),
     ) {
-        let mut old = Walk { map: self, chunk: 0, at: 0 };
-        let mut new = Walk { map: after, chunk: 0, at: 0 };
+        let mut old = Walk { chunks: &self.chunks, chunk: 0, at: 0 };
+        let mut new = Walk { chunks: &after.chunks, chunk: 0, at: 0 };
         loop {
             while old.shares_chunk_with(&new) {
                 old.skip_chunk();
@@ -192,20 +219,20 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 
 /// A place in a map while it is compared with another.
 struct Walk<'a, K, V> {
-    map: &'a SharedMap<K, V>,
+    chunks: &'a [Chunk<K, V>],
     chunk: usize,
     at: usize,
 }
 
 impl<'a, K, V> Walk<'a, K, V> {
     fn entry(&self) -> Option<(&'a K, &'a V)> {
-        let (key, value) = self.map.chunks.get(self.chunk)?.get(self.at)?;
+        let (key, value) = self.chunks.get(self.chunk)?.get(self.at)?;
         Some((key, value))
     }
 
     fn step(&mut self) {
         self.at += 1;
-        if self.map.chunks.get(self.chunk).is_some_and(|chunk| self.at == chunk.len()) {
+        if self.chunks.get(self.chunk).is_some_and(|chunk| self.at == chunk.len()) {
             self.skip_chunk();
         }
     }
@@ -218,7 +245,7 @@ impl<'a, K, V> Walk<'a, K, V> {
     fn shares_chunk_with(&self, other: &Walk<'_, K, V>) -> bool {
         self.at == 0
             && other.at == 0
-            && match (self.map.chunks.get(self.chunk), other.map.chunks.get(other.chunk)) {
+            && match (self.chunks.get(self.chunk), other.chunks.get(other.chunk)) {
                 (Some(ours), Some(theirs)) => Arc::ptr_eq(ours, theirs),
                 _ => false,
             }
@@ -246,7 +273,7 @@ mod tests {
     #[test]
     fn it_is_a_sorted_map_and_old_copies_stay() {
         let random = Random::new(1, Stream::Workload, 0);
-        let mut map = SharedMap::default();
+        let mut map = SharedMap::<u64, u64>::default();
         let mut model = BTreeMap::new();
         let mut copies: Vec<(SharedMap<u64, u64>, BTreeMap<u64, u64>)> = Vec::new();
         for step in 0..20_000u64 {
@@ -286,7 +313,7 @@ mod tests {
 
     #[test]
     fn copies_that_differ_little_share_their_chunks() {
-        let mut map = SharedMap::default();
+        let mut map = SharedMap::<u64, u64>::default();
         for key in 0..10_000u64 {
             map.insert(key, key);
         }

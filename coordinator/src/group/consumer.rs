@@ -29,6 +29,7 @@ use engine::ids::{PartitionIndex, TopicId};
 use engine::time::Timestamp;
 
 use super::assignor::Partitions;
+use crate::cluster::map::SharedMap;
 
 pub mod classic;
 pub mod config;
@@ -58,6 +59,7 @@ pub use records::Record;
 pub use times::Times;
 pub use volatile::Volatile;
 
+use names::Names;
 use patterns::Amount;
 use records::{Assigned, Change, Current, GroupValue, MemberState, MemberValue, PatternValue};
 
@@ -68,6 +70,9 @@ pub const LEAVE_EPOCH: i32 = -1;
 /// Epoch with which a static member leaves temporarily. It keeps this epoch while it is away.
 pub const AWAY_EPOCH: i32 = -2;
 
+/// Each decision that changes a group works on a copy, and most change one of its members.
+type GroupMap<K, V> = SharedMap<K, V, 32>;
+
 /// The stored state of one group.
 #[derive(Clone, Default, Debug, PartialEq, Eq)]
 pub struct ConsumerGroup {
@@ -75,14 +80,18 @@ pub struct ConsumerGroup {
     topics_hash: i64,
     created: Option<Timestamp>,
     target_epoch: i32,
-    members: BTreeMap<Arc<str>, Arc<MemberValue>>,
-    currents: BTreeMap<Arc<str>, Arc<Current>>,
-    targets: BTreeMap<Arc<str>, Arc<Partitions>>,
+    members: GroupMap<Arc<str>, Arc<MemberValue>>,
+    currents: GroupMap<Arc<str>, Arc<Current>>,
+    targets: GroupMap<Arc<str>, Arc<Partitions>>,
+    /// How many members bring each list of names. Follows from `members`.
+    list_users: GroupMap<Names, usize>,
+    /// How many partitions of each topic the targets have. Follows from `targets`.
+    targeted: GroupMap<TopicId, usize>,
     patterns: BTreeMap<Arc<str>, Arc<PatternValue>>,
     /// How many members subscribe to each regular expression. Follows from `members`.
     pattern_users: BTreeMap<Arc<str>, usize>,
     /// By `group.instance.id`, which member it is. Follows from `members`.
-    instances: BTreeMap<Arc<str>, Arc<str>>,
+    instances: GroupMap<Arc<str>, Arc<str>>,
     /// How many members own or are revoking each partition. Derived from `currents`. At most one,
     /// except during replay of a compacted log, which may lack the record that released a partition
     /// (KAFKA-19862).
@@ -148,18 +157,25 @@ impl ConsumerGroup {
             Change::PartitionMetadata(_) => {}
             Change::Member(id, value) => self.change_member(id, value.clone()),
             Change::TargetEpoch(epoch) => self.target_epoch = epoch.unwrap_or_default(),
-            Change::Target(id, value) => replace(&mut self.targets, id, value.clone()),
+            Change::Target(id, value) => self.change_target(id, value.clone()),
             Change::Current(id, value) => self.change_current(id, value.clone()),
-            Change::Pattern(text, value) => replace(&mut self.patterns, text, value.clone()),
+            Change::Pattern(text, Some(value)) => {
+                self.patterns.insert(text.clone(), value.clone());
+            }
+            Change::Pattern(text, None) => _ = self.patterns.remove(text),
         }
     }
 
     fn change_member(&mut self, id: &Arc<str>, mut value: Option<Arc<MemberValue>>) {
         // Equal lists are kept once, so that they are compared by their address from now on.
-        if let Some(member) = &mut value
-            && let Some(like) = self.members.values().find(|other| other.topics == member.topics)
-        {
-            Arc::make_mut(member).topics = like.topics.clone();
+        if let Some(member) = &mut value {
+            if let Some((like, _)) = self.list_users.get_key_value(&member.topics) {
+                Arc::make_mut(member).topics = like.clone();
+            }
+            count(&mut self.list_users, &member.topics, |users| users + 1);
+        }
+        if let Some(before) = self.members.get(id) {
+            count(&mut self.list_users, &before.topics, |users| users - 1);
         }
         if let Some(text) = self.members.get(id).and_then(|member| member.pattern.clone())
             && let Some(count @ 2..) = self.pattern_users.remove(&text)
@@ -179,6 +195,16 @@ impl ConsumerGroup {
             self.instances.insert(instance, id.clone());
         }
         replace(&mut self.members, id, value);
+    }
+
+    fn change_target(&mut self, id: &Arc<str>, value: Option<Arc<Partitions>>) {
+        for (topic, all) in value.iter().flat_map(|it| it.iter()) {
+            count(&mut self.targeted, topic, |count| count + all.len());
+        }
+        for (topic, all) in self.targets.get(id).into_iter().flat_map(|it| it.iter()) {
+            count(&mut self.targeted, topic, |count| count - all.len());
+        }
+        replace(&mut self.targets, id, value);
     }
 
     fn change_current(&mut self, id: &Arc<str>, value: Option<Arc<Current>>) {
@@ -218,7 +244,8 @@ impl ConsumerGroup {
 
     /// Its members, by id.
     pub fn members(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Arc<MemberValue>)> {
-        self.members.iter()
+        let mut all = self.members.iter();
+        (0..self.members.len()).map(move |_| all.next().expect("the map has counted them"))
     }
 
     /// A member's metadata and subscription.
@@ -277,7 +304,7 @@ impl ConsumerGroup {
     /// All topics that members subscribe to.
     pub fn subscribed(&self) -> std::collections::BTreeSet<&str> {
         let matched = self.pattern_users.keys().filter_map(|text| self.patterns.get(text));
-        let named = self.lists().into_iter().flat_map(|list| list.iter().map(|name| &name[..]));
+        let named = self.lists().flat_map(|list| list.iter().map(|name| &name[..]));
         named
             .chain(matched.flat_map(|pattern| pattern.topics.iter().map(|name| &name[..])))
             .collect()
@@ -329,7 +356,13 @@ fn without_epochs(assigned: &Assigned) -> Partitions {
     assigned.iter().map(plain).collect()
 }
 
-fn replace<T>(map: &mut BTreeMap<Arc<str>, T>, key: &Arc<str>, value: Option<T>) {
+/// Changes a count. The map has none of zero.
+fn count<K: Ord + Clone>(map: &mut GroupMap<K, usize>, key: &K, change: impl Fn(usize) -> usize) {
+    let count = change(map.get(key).copied().unwrap_or(0));
+    replace(map, key, (count > 0).then_some(count));
+}
+
+fn replace<K: Ord + Clone, T: Clone>(map: &mut GroupMap<K, T>, key: &K, value: Option<T>) {
     match value {
         Some(value) => _ = map.insert(key.clone(), value),
         None => _ = map.remove(key),
@@ -342,5 +375,32 @@ impl GroupValue {
         // One client can reach the last epoch within a day. Heartbeats are refused from then on.
         let epoch = group.epoch.saturating_add(1);
         GroupValue { epoch, topics_hash, created: group.created.or(Some(now)) }
+    }
+}
+
+#[test]
+fn the_counts_follow_the_members_and_their_targets() {
+    use engine::env::sim::{Random, Stream};
+    let (random, mut group) = (Random::new(1, Stream::Workload, 0), ConsumerGroup::default());
+    let topic = |number| TopicId::random(number, 1);
+    for _ in 0..2_000 {
+        let (id, is_there) = (random.below(100).to_string().into(), random.below(3) > 0);
+        let topics = (0..random.below(4)).map(|number| number.to_string()).collect();
+        let member = Arc::new(MemberValue { topics, ..MemberValue::nothing() });
+        let some =
+            |number| (topic(number), (0..random.below(5) as i32).map(PartitionIndex).collect());
+        let target = Arc::new((0..random.below(3)).map(some).collect());
+        let (before, old) = (group.clone(), Vec::from_iter(group.members.keys().cloned()));
+        group.change(&match random.below(2) {
+            0 => Change::Member(id, is_there.then_some(member)),
+            _ => Change::Target(id, is_there.then_some(target)),
+        });
+        assert!(before.members.keys().eq(&old), "a copy stays as it was");
+        let (mut lists, mut targeted) = (BTreeMap::new(), BTreeMap::new());
+        group.members.values().for_each(|it| *lists.entry(it.topics.clone()).or_default() += 1);
+        for (topic, all) in group.targets.values().flat_map(|it| it.iter()) {
+            all.iter().for_each(|_| *targeted.entry(*topic).or_default() += 1);
+        }
+        assert!(group.list_users.iter().eq(&lists) && group.targeted.iter().eq(&targeted));
     }
 }

@@ -249,7 +249,7 @@ fn consumer_group(group: &ConsumerGroup) -> usize {
     let members = group
         .members()
         .map(|(id, member)| id.len() + name_per_member(id) + consumer_member(member));
-    members.chain(assigned).chain(group.lists().into_iter().map(|list| names(list.iter()))).sum()
+    members.chain(assigned).chain(group.lists().map(|list| names(list.iter()))).sum()
 }
 
 /// The growth that the group's next request brings about, because topics have changed.

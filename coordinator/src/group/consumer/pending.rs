@@ -52,8 +52,8 @@ pub struct Effects {
     pub downgraded: Option<ClassicGroup>,
 }
 
-/// The group, as it is or as it will be. Copied with the first change; members, assignments and
-/// owners are shared, so a copy costs a few steps per member.
+/// The group, as it is or as it will be. Copied with the first change; the copy shares the members,
+/// assignments and owners that do not change.
 pub(super) struct PendingGroup<'a> {
     pub(super) name: &'a Arc<str>,
     pub(super) inputs: ConsumerContext<'a>,
@@ -128,11 +128,11 @@ impl<'a> PendingGroup<'a> {
     pub(super) fn remove_member(&mut self, id: &Arc<str>, volatile: &mut Volatile) -> usize {
         let first = self.changes.len();
         volatile.forget(id);
-        if self.group().currents.contains_key(id) {
+        if self.group().currents.contains(id) {
             self.put(Change::Current(id.clone(), None));
         }
         let keeps = is_active(Mutant::LeaversAssigned);
-        if self.group().targets.contains_key(id) && !keeps {
+        if self.group().targets.contains(id) && !keeps {
             self.put(Change::Target(id.clone(), None));
         }
         self.put_member(id, None);
@@ -260,7 +260,7 @@ impl<'a> PendingGroup<'a> {
             Change::Target(id, Some(target)) => Some((id, target)),
             _ => None,
         });
-        let each = new.chain(&self.group().targets).map(|(id, target)| {
+        let each = new.chain(self.group().targets.iter()).map(|(id, target)| {
             // Each partition comes with the epoch in which it was assigned.
             let partitions =
                 target.values().map(|all| TOPIC_BYTES + 2 * PARTITION_BYTES * all.len());
@@ -351,7 +351,7 @@ impl<'a> PendingGroup<'a> {
         let before = group.current(id);
         let wants = |topic| group.wants(&member, topic, self.inputs.topics);
         let after = Arc::new(group.next_step(&before, &group.target(id), &wants, owned)?);
-        if after != before || !group.currents.contains_key(id) {
+        if after != before || !group.currents.contains(id) {
             self.put(Change::Current(id.clone(), Some(after.clone())));
         }
         volatile.watch_revocation(id, &member, &after, self.inputs.at.now);

@@ -33,7 +33,7 @@ impl ConsumerGroup {
     /// The existing topics that any member subscribes to, sorted by name.
     pub(super) fn wanted_by_any(&self, topics: &dyn Topics) -> Vec<(TopicId, i32)> {
         let patterns = self.patterns.values().flat_map(|pattern| pattern.topics.iter());
-        let names = self.lists().into_iter().flat_map(|list| list.iter()).chain(patterns);
+        let names = self.lists().flat_map(|list| list.iter()).chain(patterns);
         let exists = |name: &String| Some((name.clone(), topics.by_name(name)?));
         names.filter_map(exists).collect::<BTreeMap<_, _>>().into_values().collect()
     }
@@ -51,11 +51,8 @@ impl ConsumerGroup {
         }
         // No topic pays for another: members may keep the partitions of one that has left the target.
         let wanted = self.wanted_by_any(topics).into_iter();
-        let mut missing = BTreeMap::from_iter(wanted.map(|(id, count)| (id, count as usize)));
-        for (id, given) in self.targets.values().flat_map(|it| it.iter()) {
-            missing.entry(*id).and_modify(|count| *count = count.saturating_sub(given.len()));
-        }
-        missing.into_values().sum()
+        let given = |id| self.targeted.get(&id).copied().unwrap_or(0);
+        wanted.map(|(id, count)| (count as usize).saturating_sub(given(id))).sum()
     }
 
     /// The expressions that the next request compares with their matches, and whether it leaves none.
@@ -105,22 +102,21 @@ impl ConsumerGroup {
     }
 
     /// The lists of names that members bring, each list once.
-    pub(in crate::group) fn lists(&self) -> BTreeSet<&Names> {
-        self.members.values().map(|member| &member.topics).collect()
+    pub(in crate::group) fn lists(&self) -> impl Iterator<Item = &Names> {
+        self.list_users.keys()
     }
 
     /// How many names there are in these lists; [`GROUP_NAMES_MAX`](super::names::GROUP_NAMES_MAX)
     /// bounds it.
     pub(super) fn names(&self) -> usize {
-        self.lists().into_iter().map(|list| list.len()).sum()
+        self.lists().map(|list| list.len()).sum()
     }
 
     /// The sum that [`GROUP_WISHES_MAX`](super::names::GROUP_WISHES_MAX) bounds; with `grown`, as if
     /// that pattern stood for so many topics. Names count whether their topics exist yet or not.
     pub(super) fn wishes(&self, grown: Option<(&str, usize)>) -> usize {
-        let lists = self.members.values().map(|member| &member.topics);
         if self.pattern_users.values().all(|users| *users == self.members.len())
-            && lists.clone().zip(lists.clone().skip(1)).all(|(one, next)| one == next)
+            && self.list_users.len() <= 1
         {
             return 0;
         }
@@ -129,7 +125,8 @@ impl ConsumerGroup {
             _ => self.patterns.get(text).map_or(0, |pattern| pattern.topics.len()),
         };
         let by_pattern = self.pattern_users.iter().map(|(text, users)| users * matched(text));
-        lists.map(|names| names.len()).chain(by_pattern).sum()
+        let by_name = self.list_users.iter().map(|(names, users)| users * names.len());
+        by_name.chain(by_pattern).sum()
     }
 
     /// A hash of the existing subscribed topics and their partitions. Compared only with other
@@ -200,7 +197,7 @@ impl ConsumerGroup {
         let target = self.assignor(config).assign(&consumers, &sizes);
         let mut changes = Vec::new();
         for ((id, now), before) in ids.into_iter().zip(target).zip(&before) {
-            if now != **before || !self.targets.contains_key(id) {
+            if now != **before || !self.targets.contains(id) {
                 changes.push(Change::Target(id.clone(), Some(Arc::new(now))));
             }
         }
