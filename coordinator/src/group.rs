@@ -297,7 +297,7 @@ impl Machine for Groups {
                 Reply::Seen
             }
             Request::ForgetTopics(mut topics, view) => {
-                // Every machine gets all names. Pending offsets have no index by topic.
+                // A machine gets all names or none. Pending offsets have no index by topic.
                 topics.retain(|it| {
                     seen.replicated.offsets.has_topic(it) || !seen.replicated.pending.is_empty()
                 });
@@ -388,6 +388,13 @@ impl Machine for Groups {
 }
 
 impl Replicated {
+    /// Whether [`Request::ForgetTopics`] may find something of these topics. That request looks at all offsets.
+    pub fn may_have_any(&self, topics: &[Arc<str>]) -> bool {
+        !self.pending.is_empty()
+            || !self.shares.is_empty()
+            || topics.iter().any(|topic| self.offsets.has_topic(topic))
+    }
+
     /// Whether the name stays when its classic or consumer group ends.
     fn keeps_name(&self, group: &str) -> bool {
         self.offsets.has_group(group) || self.streams.contains_key(group)

@@ -99,6 +99,9 @@ impl<E: NetEnv> Host<E, Groups> {
             return;
         }
         for (id, runtime) in self.all() {
+            if !runtime.with_state(|state, _| state.may_have_any(&topics)) {
+                continue;
+            }
             let lease = shard.routes.pin(id);
             let forget = Request::ForgetTopics(topics.clone(), View::new(shard.image()));
             // Not in the background: this must come before a commit for a new topic of that name.
