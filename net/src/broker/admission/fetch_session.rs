@@ -26,6 +26,8 @@ const PARTITION_BYTES: usize = 96;
 /// A session that was not used for so long makes room for a new one
 /// (`min.incremental.fetch.session.eviction.ms`).
 const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
+/// A client without a session asks for one in each request. A search that has found no room answers for its tenant so long.
+const REFUSED_FOR: Duration = Duration::from_millis(100);
 
 /// A topic as the client names it: by name up to version 12, by id from 13 on.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -93,6 +95,8 @@ pub(crate) struct Sessions {
     bytes: usize,
     /// From when a session that is in use may be evicted again.
     evicts_at: Instant,
+    /// The tenant of the last vain search for room, and until when it stands.
+    refused: Option<(Tenant, Instant)>,
 }
 
 /// Why a session cannot be used; the client begins a new one.
@@ -142,6 +146,7 @@ impl Sessions {
             bytes: 0,
             bytes_max,
             evicts_at: Instant::ZERO,
+            refused: None,
         }
     }
 
@@ -298,7 +303,13 @@ impl Sessions {
             return 0;
         }
         while !self.has_room(bytes) {
-            let Some(victim) = self.victim(tenant, now, bytes) else { return 0 };
+            if self.refused.is_some_and(|(refused, until)| refused == tenant && now < until) {
+                return 0;
+            }
+            let Some(victim) = self.victim(tenant, now, bytes) else {
+                self.refused = Some((tenant, now.after(REFUSED_FOR)));
+                return 0;
+            };
             self.take(victim);
         }
         // Never 0; ids in use are skipped.
@@ -348,6 +359,18 @@ mod tests {
         let later = [0, 11, 12, 24, 36, 48, 60].map(|seconds| granted((other, seconds)));
         assert_eq!(later, [1, 0, 1, 1, 1, 1, 0], "one in a tenth of two minutes");
         assert_eq!(granted((Tenant::BROKER, 72)), 0);
+    }
+
+    #[test]
+    fn a_refusal_stands_briefly_and_only_for_its_tenant() {
+        let (mut sessions, (tenant, start)) = (Sessions::new(1), at(0));
+        let mut begin = |by| sessions.plan(by, (0, 0), &[(key(0), want(0))], &[], || 7).unwrap();
+        let (idle, other) = (start.after(EVICTABLE_AFTER), Tenant::of_key("other"));
+        let nearly = start.after(EVICTABLE_AFTER - REFUSED_FOR / 2);
+        let later = idle.after(EVICTABLE_AFTER);
+        let asks =
+            [(tenant, start), (tenant, nearly), (tenant, idle), (other, idle), (tenant, later)];
+        assert_eq!(asks.map(|by| begin(by).session != 0), [true, false, false, true, true]);
     }
 
     #[test]
