@@ -157,6 +157,7 @@ impl<'a> Records<'a> {
         Some(record.map(|record| (record, &before[..before.len() - self.cursor.rest().len()])))
     }
 
+    #[inline]
     fn read(&mut self) -> Result<Record<'a>, RecordFault> {
         let length = self.cursor.varint()?;
         let length = usize::try_from(length).map_err(|_| RecordFault::Negative)?;
@@ -193,6 +194,7 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Result<Record<'a>, RecordFault>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
         let record = self.read();

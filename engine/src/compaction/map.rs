@@ -7,7 +7,9 @@
 use std::hash::Hasher;
 
 use siphasher::sip128::{Hasher128, SipHasher13};
+use zerocopy::{FromBytes, IntoBytes};
 
+use crate::env::memory::Pages;
 use crate::ids::Offset;
 use crate::prefetch;
 
@@ -17,8 +19,7 @@ pub const SLOT_BYTES: usize = size_of::<Slot>();
 /// Nine tenths of the slots are used: Kafka's `log.cleaner.io.buffer.load.factor`.
 const LOAD: (usize, usize) = (9, 10);
 
-/// An empty slot is all zeros. The system provides zeroed pages only when they are touched, so a
-/// large map costs only as much as it holds.
+/// An empty slot is all zeros.
 const EMPTY: u64 = 0;
 
 /// The digest of a key, and one more than the offset.
@@ -35,7 +36,9 @@ pub struct MapFull;
 
 /// The offset of each key's newest record, up to the offset to which the map is complete.
 pub struct KeyMap {
-    slots: Vec<Slot>,
+    /// Each key falls on another page, so on small pages the processor would mostly wait for their addresses.
+    pages: Pages,
+    slots_len: usize,
     keys: usize,
     keys_max: usize,
     hasher: SipHasher13,
@@ -48,7 +51,8 @@ impl KeyMap {
     pub fn new(bytes: usize, secret: [u64; 2], from: Offset) -> KeyMap {
         let count = (bytes / SLOT_BYTES).max(2);
         KeyMap {
-            slots: vec![[0, 0, EMPTY]; count],
+            pages: Pages::new(count * SLOT_BYTES).expect("the process has memory"),
+            slots_len: count,
             keys: 0,
             keys_max: (count * LOAD.0 / LOAD.1).max(1),
             hasher: SipHasher13::new_with_keys(secret[0], secret[1]),
@@ -86,20 +90,21 @@ impl KeyMap {
     /// in the map fits even if the map is full.
     pub fn insert(&mut self, Digest(digest): Digest, offset: Offset) -> Result<(), MapFull> {
         let at = self.find(digest);
-        if self.slots[at][2] == EMPTY {
+        if self.slot(at)[2] == EMPTY {
             if self.keys == self.keys_max {
                 return Err(MapFull);
             }
             self.keys += 1;
         }
-        self.slots[at] = [digest[0], digest[1], offset.value() + 1];
+        let slot: Slot = [digest[0], digest[1], offset.value() + 1];
+        self.pages[at * SLOT_BYTES..][..SLOT_BYTES].copy_from_slice(slot.as_bytes());
         self.knows(offset.plus(1));
         Ok(())
     }
 
     /// The offset of the newest inserted record with this key.
     pub fn newest(&self, Digest(digest): Digest) -> Option<Offset> {
-        let above = self.slots[self.find(digest)][2];
+        let above = self.slot(self.find(digest))[2];
         (above != EMPTY).then(|| Offset::new(above - 1))
     }
 
@@ -108,21 +113,25 @@ impl KeyMap {
         let mut hasher = self.hasher;
         hasher.write(key);
         let hash = hasher.finish128();
-        let home = self.slots.as_ptr().wrapping_add(self.home(hash.h1));
+        let home = self.pages.as_ptr().wrapping_add(self.home(hash.h1) * SLOT_BYTES);
         prefetch::bytes(home.cast(), 2 * SLOT_BYTES);
         Digest([hash.h1, hash.h2])
     }
 
+    fn slot(&self, at: usize) -> Slot {
+        Slot::read_from_prefix(&self.pages[at * SLOT_BYTES..]).expect("it lies within them").0
+    }
+
     /// The slot at which the search for a digest begins.
     fn home(&self, first_half: u64) -> usize {
-        ((u128::from(first_half) * self.slots.len() as u128) >> 64) as usize
+        ((u128::from(first_half) * self.slots_len as u128) >> 64) as usize
     }
 
     /// The slot of a digest, or the empty one where it belongs. There is one: not all are used.
     fn find(&self, digest: [u64; 2]) -> usize {
-        let (count, mut at) = (self.slots.len(), self.home(digest[0]));
+        let (count, mut at) = (self.slots_len, self.home(digest[0]));
         loop {
-            let slot = &self.slots[at];
+            let slot = self.slot(at);
             if slot[2] == EMPTY || slot[..2] == digest {
                 return at;
             }

@@ -22,7 +22,6 @@ use crate::compaction::plan::{Expiring, Extent, Survey, groups, survey};
 use crate::config::LogConfig;
 use crate::env::{Env, ErrorClass, File};
 use crate::ids::{Offset, ProducerId};
-use crate::log::walk::Access;
 use crate::mutants::is_active;
 use crate::segment::{SEGMENT_BYTES_MAX, Segment};
 use crate::time::Timestamp;
@@ -483,7 +482,7 @@ impl<E: Env> Round<'_, E> {
                 continue;
             }
             let from = dirty.from.max(extent.base);
-            let walk = self.log.enter(segment, from, Access::shared(64 << 10)).await;
+            let walk = self.log.scan(segment, from).await;
             let mut walk = walk.map_err(|error| self.read_failure(error))?;
             while let Some(found) =
                 self.log.step(&mut walk).await.map_err(|error| self.read_failure(error))?
@@ -624,7 +623,7 @@ impl<E: Env> Round<'_, E> {
         let old_bytes: u64 = self.extents[group.clone()].iter().map(|extent| extent.bytes).sum();
         for at in group.clone() {
             let segment = self.segments[at - self.behind].clone();
-            let walk = self.log.walk(&segment, 0, segment.base).await;
+            let walk = self.log.scan(&segment, segment.base).await;
             let mut walk = walk.map_err(|error| self.read_failure(error))?;
             while let Some(found) =
                 self.log.step(&mut walk).await.map_err(|error| self.read_failure(error))?

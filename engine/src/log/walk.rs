@@ -174,7 +174,17 @@ impl<E: Env> Inner<E> {
         self.walk_in_steps(segment, pos, at, Access::shared(SCAN_FIRST_BYTES)).await
     }
 
-    /// The same for a search that is likely to end before the next entry of the index.
+    /// Walks a segment from `from` to its end. A fast device is read directly, which costs less than a copy from the page cache.
+    pub(super) async fn scan(
+        &self,
+        segment: &Rc<Segment<E>>,
+        from: Offset,
+    ) -> Result<BatchIterator<E>, ReadError> {
+        let is_alone = segment.size.get() >= self.shared.bounds.direct_read_bytes_min;
+        self.enter(segment, from, Access { first_bytes: SCAN_FIRST_BYTES, is_alone }).await
+    }
+
+    /// [`Inner::walk`] for a search that is likely to end before the next entry of the index.
     pub(super) async fn walk_briefly(
         &self,
         segment: &Rc<Segment<E>>,
