@@ -291,6 +291,11 @@ impl Source for Inflate<'_> {
     fn at_end(&mut self) -> Result<bool, RecordFault> {
         Ok(self.from == self.to && !self.fill()?)
     }
+
+    #[inline]
+    fn buffered(&self) -> Option<&[u8]> {
+        Some(&self.window[self.from..self.to])
+    }
 }
 
 /// Why Kafka's clients cannot decode these compressed bytes, even if the decoders here can: Java's
@@ -403,26 +408,31 @@ fn lz4_fault(bytes: &[u8]) -> Result<(), &'static str> {
 /// Whether a block keeps the "end of block conditions" of the lz4 block format, as far as liblz4 relies
 /// on them: five literals follow the last match, which begins 12 bytes or more below `bytes_max`.
 /// `lz4_flex` checks neither. `None`: the block is cut short.
-fn lz4_ends_well(mut block: &[u8], bytes_max: usize) -> Option<bool> {
-    let length = |block: &mut &[u8], nibble: u8| {
-        let (mut length, mut goes_on) = (usize::from(nibble), nibble == 15);
-        while goes_on {
-            let byte = *block.split_off_first()?;
-            (length, goes_on) = (length + usize::from(byte), byte == u8::MAX);
+fn lz4_ends_well(block: &[u8], bytes_max: usize) -> Option<bool> {
+    let length = |at: &mut usize, nibble: u8| {
+        // The processor cannot foresee which lengths take a second byte, and a wrong guess costs more than a sequence.
+        let next = block.get(*at).copied().unwrap_or(0);
+        let mut byte = std::hint::select_unpredictable(nibble == 15, next, 0);
+        let mut length = usize::from(nibble) + usize::from(byte);
+        *at += usize::from(nibble == 15);
+        while byte == u8::MAX {
+            byte = *block.get(*at)?;
+            (length, *at) = (length + usize::from(byte), *at + 1);
         }
         Some(length)
     };
-    let (mut inflated, mut last_match) = (0, None);
+    let (mut at, mut inflated, mut last_match) = (0, 0, None);
     loop {
-        let token = *block.split_off_first()?;
-        let literals = length(&mut block, token >> 4)?;
-        if literals == block.len() {
+        let token = *block.get(at)?;
+        at += 1;
+        let literals = length(&mut at, token >> 4)?;
+        if at + literals == block.len() {
             return Some(last_match.is_none_or(|at| literals >= 5 && at + 12 <= bytes_max));
         }
         // Two bytes of distance follow the literals, and a match has at least four bytes.
-        block = block.get(literals + 2..)?;
+        at += literals + 2;
         last_match = Some(inflated + literals);
-        inflated += literals + 4 + length(&mut block, token & 15)?;
+        inflated += literals + 4 + length(&mut at, token & 15)?;
     }
 }
 

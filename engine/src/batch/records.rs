@@ -75,6 +75,11 @@ pub(super) trait Source {
     /// Whether nothing follows.
     fn at_end(&mut self) -> Result<bool, RecordFault>;
 
+    /// The next bytes, as far as a stream has them at hand. A [`Cursor`] walks over those faster.
+    fn buffered(&self) -> Option<&[u8]> {
+        None
+    }
+
     /// A zigzag number of up to 64 bits.
     #[inline(always)]
     fn varlong(&mut self) -> Result<i64, RecordFault> {
@@ -143,6 +148,11 @@ impl<S: Source> Source for Strict<'_, S> {
         self.0.at_end()
     }
 
+    #[inline]
+    fn buffered(&self) -> Option<&[u8]> {
+        self.0.buffered()
+    }
+
     #[inline(always)]
     fn varint(&mut self) -> Result<i32, RecordFault> {
         let (from, value) = (self.position(), self.0.varint()?);
@@ -169,6 +179,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Takes `count` bytes without copying them.
+    #[inline]
     pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], RecordFault> {
         let from = self.position;
         self.skip(count)?;
@@ -176,6 +187,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Takes a key, value or header value; length -1 is null.
+    #[inline(always)]
     pub(super) fn nullable(&mut self) -> Result<Option<&'a [u8]>, RecordFault> {
         match self.varint()? {
             -1 => Ok(None),
@@ -224,8 +236,16 @@ pub(super) fn walk<S: Source>(
         TimestampType::LogAppendTime => Some(header.max_timestamp()),
     };
     for index in 0..header.record_count() {
-        let mut entry =
-            step(source, index, base).map_err(|fault| WalkError { record: index, fault })?;
+        // The stream itself decides about a record that crosses the end of its buffer, or has a fault.
+        let buffered = source.buffered().map(Cursor::new).and_then(|mut cursor| {
+            let entry = step(&mut Strict(&mut cursor), index, base).ok()?;
+            Some((entry, cursor.position))
+        });
+        let stepped = match buffered {
+            Some((entry, bytes)) => source.skip(bytes).map(|()| entry),
+            None => step(source, index, base),
+        };
+        let mut entry = stepped.map_err(|fault| WalkError { record: index, fault })?;
         entry.timestamp = fixed.unwrap_or(entry.timestamp);
         if each(entry).is_break() {
             return Ok(());
@@ -239,7 +259,7 @@ pub(super) fn walk<S: Source>(
     }
 }
 
-#[inline]
+#[inline(always)]
 fn step<S: Source>(source: &mut S, index: u32, base: Timestamp) -> Result<Entry, RecordFault> {
     let length = source.varint()?;
     let start = source.position();
