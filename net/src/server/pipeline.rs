@@ -463,7 +463,7 @@ impl<E: NetEnv> Connection<E> {
                 let wait_ends = expires_at.map(|at| at.after(EXPIRED_WAIT_MAX));
                 let fetch =
                     share_fetch::fetch(&self.shard, context, body, &self.account, wait_ends);
-                return Some(fetch.await);
+                return Some(Box::pin(fetch).await);
             }
             let response = dispatch(&self.shard, context, body, &self.left).await.transpose();
             response.map(|it| it.map(Outgoing::from))
