@@ -118,6 +118,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The bytes read since `start`, an earlier [`Reader::position`].
+    #[inline]
     pub(super) fn since(&self, start: usize) -> &'a [u8] {
         &self.bytes[start..self.at]
     }
@@ -133,6 +134,7 @@ impl<'a> Reader<'a> {
         Ok(&self.bytes[start..self.at])
     }
 
+    #[inline]
     fn fixed<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         match self.bytes[self.at..].first_chunk() {
             Some(bytes) => {
@@ -154,6 +156,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Kafka's `int16`.
+    #[inline]
     pub fn i16(&mut self) -> Result<i16, DecodeError> {
         self.fixed().map(i16::from_be_bytes)
     }
@@ -164,11 +167,13 @@ impl<'a> Reader<'a> {
     }
 
     /// Kafka's `int32`.
+    #[inline]
     pub fn i32(&mut self) -> Result<i32, DecodeError> {
         self.fixed().map(i32::from_be_bytes)
     }
 
     /// Kafka's `int64`.
+    #[inline]
     pub fn i64(&mut self) -> Result<i64, DecodeError> {
         self.fixed().map(i64::from_be_bytes)
     }
@@ -266,6 +271,7 @@ impl<'a> Reader<'a> {
 
     /// Number of elements of a (compact) nullable array; at most one per remaining byte, because
     /// no element of any message is shorter than a byte.
+    #[inline]
     pub fn count(&mut self, flexible: bool) -> Result<Option<usize>, DecodeError> {
         let start = self.error(DecodeErrorKind::CountTooLarge);
         let count = self.bytes_len(flexible)?;
@@ -278,7 +284,20 @@ impl<'a> Reader<'a> {
 
     /// Reads a section of tagged fields (KIP-482). `field` gets each tag and a reader of exactly
     /// that field, and says whether it knew it; unknown fields are skipped and forgotten.
+    #[inline]
     pub fn tags(
+        &mut self,
+        field: impl FnMut(u32, &mut Reader<'a>) -> Result<bool, DecodeError>,
+    ) -> Result<(), DecodeError> {
+        if self.bytes.get(self.at) == Some(&0) {
+            self.at += 1;
+            return Ok(());
+        }
+        self.any_tags(field)
+    }
+
+    #[inline(never)]
+    fn any_tags(
         &mut self,
         mut field: impl FnMut(u32, &mut Reader<'a>) -> Result<bool, DecodeError>,
     ) -> Result<(), DecodeError> {
