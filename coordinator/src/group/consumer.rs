@@ -169,7 +169,7 @@ impl ConsumerGroup {
     fn change_member(&mut self, id: &Arc<str>, mut value: Option<Arc<MemberValue>>) {
         // Equal lists are kept once, so that they are compared by their address from now on.
         if let Some(member) = &mut value {
-            if let Some((like, _)) = self.list_users.get_key_value(&member.topics) {
+            if let Some((like, _)) = self.list_users.entry(&member.topics) {
                 Arc::make_mut(member).topics = like.clone();
             }
             count(&mut self.list_users, &member.topics, |users| users + 1);

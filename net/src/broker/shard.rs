@@ -6,7 +6,7 @@
 //! [`mesh`].
 //!
 //! * `start` builds a shard, `image` applies the cluster's metadata to it, `width` sizes its limits, and
-//!   `queries` asks the other shards. A parked shard finds its images in a `mailbox`.
+//!   `queries` asks the other shards. A parked shard finds its images in a `mailbox`, and `catch_up` applies them.
 //! * [`forwarded`] appends for other shards, and `ready_set` tells a consumer or follower which partitions have changed.
 //! * [`isr`] and `decide` talk to the controller. `handover` gives up leaderships that no follower reaches.
 //! * `background` begins the rounds of maintenance, and `scrubber` those of the scrub. [`strays`] removes leftover files, `audit` finds
@@ -37,6 +37,7 @@ pub(crate) mod audit;
 pub(crate) mod background;
 mod bad_objects;
 pub(crate) mod calls;
+mod catch_up;
 pub(crate) mod decide;
 pub(crate) mod forwarded;
 pub(crate) mod handover;

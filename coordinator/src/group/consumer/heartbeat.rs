@@ -163,7 +163,7 @@ fn join_or_stay(
     if is_full && place.is_none() && pending.group().member(&beat.member).is_none() {
         return Err(Fault::GroupMaxSizeReached);
     }
-    let id: Arc<str> = match group.and_then(|group| group.members.get_key_value(&*beat.member)) {
+    let id: Arc<str> = match group.and_then(|group| group.members.entry(&*beat.member)) {
         Some((id, _)) => id.clone(),
         None => beat.member.as_str().into(),
     };
