@@ -174,7 +174,7 @@ fn reads_that_find_only_a_longer_batch_use_up_a_fetch() {
     broker.client(async |client| {
         let on = client.connect().await;
         create(&on, 5, &[]).await;
-        for (partition, bytes) in [(0, 10), (1, 3_000), (2, 3_000), (3, 3_000), (4, 10)] {
+        for (partition, bytes) in [(0, 10), (1, 3_000), (2, 3_000), (3, 3_000), (4, 100)] {
             let mut builder = BatchBuilder::new(1 << 20);
             let value = vec![1; bytes];
             builder.push(&NewRecord { value: Some(&value), ..Default::default() }).expect("room");
