@@ -207,7 +207,7 @@ impl Shard {
         for lock in &self.locks {
             locks.push(lock.take().await);
         }
-        let closing = stream::iter(self.all_logs()).map(async |log| log.close().await);
+        let closing = stream::iter(self.all_logs()).map(|log| async move { log.close().await });
         let logs: Vec<Result<()>> = closing.buffer_unordered(locks.len()).collect().await;
         let store = self.store.close().await.map_err(|error| error.at(&self.dir));
         // Each job that is left gets an error now.
