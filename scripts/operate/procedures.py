@@ -70,7 +70,8 @@ def upload(machine: Machine, first: int, last: int) -> None:
     def tiers() -> dict[str, int]:
         return json.loads(machine.sh("ringbolt cluster status --format json"))["tiers"] or {"remote_bytes": 0}
 
-    before = tiers()["remote_bytes"]
+    # A leader that has just started has no figures yet, and its first ones would pass for this upload.
+    before = until(lambda: tiers()["remote_bytes"], "the earlier uploads") if first > 1 else 0
     machine.sh(f"seq {first} {last} | ringbolt produce history")
     until(lambda: (now := tiers())["remote_bytes"] > before and now["local_bytes"] == 0, "the eviction")
 
