@@ -19,7 +19,7 @@ use super::reused::{Window, ZstdReader};
 pub struct Compression {
     /// With which codec.
     pub codec: Codec,
-    /// Compression level, on the codec's own scale; `None`: its default.
+    /// Compression level, on the codec's own scale; `None`: its default. lz4 has levels only with the feature `lz4-levels`.
     pub level: Option<i32>,
 }
 
@@ -53,6 +53,7 @@ pub(super) const ZSTD_LEVEL_MAX: i32 = 9;
 /// The same for gzip: at level 9, crafted records of two letters take forty seconds.
 pub(super) const GZIP_LEVEL_MAX: u32 = 6;
 /// The same with lz4.
+#[cfg(feature = "lz4-levels")]
 pub(super) const LZ4_LEVEL_MAX: u32 = 9;
 
 /// Decompresses as a [`Source`], never more than a window at a time, up to a cap.
@@ -204,12 +205,13 @@ pub(super) fn deflate(
         }
         Codec::Snappy => deflate_snappy(bytes, &mut out)?,
         Codec::Lz4 => match level {
-            None => {
+            #[cfg(feature = "lz4-levels")]
+            Some(level) => deflate_lz4(level, bytes, out)?,
+            _ => {
                 let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(lz4_frame(), out);
                 encoder.write_all(bytes)?;
                 encoder.finish().map_err(io::Error::other)?;
             }
-            Some(level) => deflate_lz4(level, bytes, out)?,
         },
         Codec::Zstd => {
             let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL).min(ZSTD_LEVEL_MAX);
@@ -225,6 +227,7 @@ pub(super) fn deflate(
 }
 
 /// The same frame as [`lz4_frame`], by the C library: the other one has a single level.
+#[cfg(feature = "lz4-levels")]
 fn deflate_lz4(level: i32, bytes: &[u8], out: impl Write) -> io::Result<()> {
     let mut encoder = lz4::EncoderBuilder::new()
         .level((level.max(0) as u32).min(LZ4_LEVEL_MAX))
