@@ -468,7 +468,9 @@ impl<E: Env> Inner<E> {
             }
             Err(ReplicateError::Refused(error)) => {
                 match error {
-                    AppendError::NoSpace
+                    // The log directory reports its own state, once for all partitions.
+                    AppendError::DiskFailed
+                    | AppendError::NoSpace
                     | AppendError::NoDescriptor
                     | AppendError::Truncating
                     | AppendError::Closed => {}
