@@ -2,14 +2,14 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
+use crate::answer::Answer;
 use crate::error::{Error, ErrorKind, Result};
 use crate::link::Link;
 use crate::record::{Batch, Record, encode};
 use crate::shard::Durability;
-use crate::threads::{Answer, OnDrop};
 
 /// An append that has yet to be made. Set its terms, and then await it or [wait](Append::wait) for it, like a [`Call`](crate::Call).
 ///
@@ -62,9 +62,11 @@ impl<T> Future for Append<T> {
         let Append { link, batch, expected_end, durability, answer, output } = &mut *self;
         if let Some(batch) = batch.take() {
             let batch = batch.map_err(|why| Error::new(ErrorKind::Invalid, &link.id.dir, why))?;
-            let (expected_end, durability) = (*expected_end, *durability);
-            *answer = Some(link.send(OnDrop::Cancel, async move |log| {
-                log.append(batch, expected_end, durability).await
+            let (id, expected_end, durability) = (link.id.clone(), *expected_end, *durability);
+            *answer = Some(link.threads.queue(link.shard, move |shard, reply| async move {
+                let append =
+                    async { shard.log(&id)?.append(batch, expected_end, durability).await };
+                shard.answer_append(reply, pin!(append)).await;
             }));
         }
         let answer = answer.as_mut().expect("an append is not polled after its end");

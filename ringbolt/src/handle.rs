@@ -5,12 +5,13 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crate::answer::OnDrop;
 use crate::call::Call;
 use crate::error::Result;
 use crate::log_handle::Log;
 use crate::options::Options;
 use crate::shard::Shard;
-use crate::threads::{OnDrop, Threads};
+use crate::threads::Threads;
 
 /// A directory of logs, and the threads that serve them. Cloning shares it.
 ///

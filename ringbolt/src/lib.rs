@@ -56,6 +56,7 @@
 
 #![deny(unreachable_pub)]
 
+mod answer;
 mod append;
 mod call;
 mod error;

@@ -3,10 +3,11 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crate::answer::{Answer, OnDrop};
 use crate::call::Call;
 use crate::error::Result;
 use crate::shard::{LogId, OpenLog, Shard};
-use crate::threads::{Answer, OnDrop, Threads};
+use crate::threads::Threads;
 
 /// It keeps the engine running.
 #[derive(Clone)]

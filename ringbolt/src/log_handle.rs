@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::answer::OnDrop;
 use crate::append::Append;
 use crate::call::Call;
 use crate::link::Link;
@@ -12,7 +13,7 @@ use crate::record::Record;
 use crate::settings::Settings;
 use crate::shard::{LogId, Position};
 use crate::stored::StoredRecord;
-use crate::threads::{OnDrop, Threads};
+use crate::threads::Threads;
 
 /// A sequence of records with rising offsets, from [`Engine::log`](crate::Engine::log). Cloning shares it.
 ///

@@ -1,5 +1,7 @@
 //! The resources of an engine, and how its shards divide them.
 
+use std::time::Duration;
+
 use engine::StoreOptions;
 use engine::env::real::raise_limit;
 use nix::sys::resource::Resource;
@@ -12,6 +14,8 @@ const OPEN_FILES_MIN: usize = 64;
 const OPEN_FILES_USUAL_MAX: u64 = 1 << 16;
 /// The smallest part of a journal. Each part takes a descriptor.
 const PART_BYTES_MIN: u64 = 2 << 20;
+/// A caller that polls holds up the other tasks of its thread.
+const BUSY_POLL_MAX: Duration = Duration::from_millis(10);
 
 /// The resources of an [`Engine`](crate::Engine). They may change from one opening to the next.
 ///
@@ -26,11 +30,21 @@ pub struct Options {
     ///
     /// By default the engine raises the soft limit of the process to the hard one, and uses half of that.
     pub open_files: Option<usize>,
+    /// The longest wait for which a shard and its caller poll in place of sleeping: 300 µs by default, and at most 10 ms.
+    ///
+    /// They do so only while one writer appends alone, and its appends and its pauses are each shorter than this. That
+    /// writer then keeps up to two processors busy. Zero turns polling off, and so does a single processor.
+    pub busy_poll: Duration,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { shards: 1, cache_bytes: 256 << 20, open_files: None }
+        Options {
+            shards: 1,
+            cache_bytes: 256 << 20,
+            open_files: None,
+            busy_poll: Duration::from_micros(300),
+        }
     }
 }
 
@@ -40,12 +54,13 @@ pub(crate) struct Budget {
     pub store: StoreOptions,
     /// How many logs it may open, check or close at a time.
     pub logs_at_once: usize,
+    pub busy_poll: Duration,
 }
 
 impl Options {
     /// Divides the resources. An error names the option that is out of range.
     pub(crate) fn budget(&self) -> Result<Budget, String> {
-        let Options { shards, cache_bytes, open_files } = *self;
+        let Options { shards, cache_bytes, open_files, busy_poll } = *self;
         if !(1..=SHARDS_MAX).contains(&shards) {
             return Err(format!("`shards` must be from 1 to {SHARDS_MAX}"));
         }
@@ -55,6 +70,11 @@ impl Options {
                 CACHE_BYTES_MIN >> 20
             ));
         }
+        if busy_poll > BUSY_POLL_MAX {
+            return Err(format!("`busy_poll` must be at most {BUSY_POLL_MAX:?}"));
+        }
+        let has_processors = std::thread::available_parallelism().is_ok_and(|it| it.get() > 1);
+        let busy_poll = if has_processors { busy_poll } else { Duration::ZERO };
         let usual =
             || (raise_limit(Resource::RLIMIT_NOFILE) / 2).min(OPEN_FILES_USUAL_MAX) as usize;
         let all_files = open_files.unwrap_or_else(usual);
@@ -72,6 +92,6 @@ impl Options {
             store.journal_bytes.min((all_files as u64 / 8).saturating_mul(PART_BYTES_MIN));
         store.bounds.written_files_max = files / 2;
         store.bounds.old_files_max = files / 8;
-        Ok(Budget { store, logs_at_once: (files / 16).min(64) })
+        Ok(Budget { store, logs_at_once: (files / 16).min(64), busy_poll })
     }
 }

@@ -11,11 +11,11 @@ use std::task::{Context, Poll, ready};
 use engine::log::{ReadError, ReaderId};
 use futures_lite::Stream;
 
+use crate::answer::{Answer, OnDrop};
 use crate::error::{Cause, Error, ErrorKind, Result};
 use crate::link::Link;
 use crate::shard::{Cursor, Page, Position, Query};
 use crate::stored::{StoredRecord, decode};
-use crate::threads::{Answer, OnDrop};
 
 /// The usual bytes of a page. With the margins of its read it fits a huge page.
 const PAGE_BYTES: usize = 1_792 << 10;

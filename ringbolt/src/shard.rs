@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, Barrier};
 
@@ -16,17 +17,21 @@ use engine::store::{CREATED_FILE, SETTINGS_FILE, is_log_file};
 use engine::time::Steady;
 use engine::wait::{Gate, Semaphore, SemaphorePermit, Watch};
 use futures_lite::future::or;
+use futures_util::FutureExt;
 use futures_util::stream::{self, StreamExt};
 
+use crate::answer::{OnDrop, Reply};
 use crate::error::{Cause, Error, ErrorKind, Result};
 use crate::options::Budget;
 use crate::settings::Settings;
 
+mod busy_poll;
 mod directory;
 mod maintenance;
 mod open_log;
 mod pages;
 
+use busy_poll::BusyPoll;
 pub(crate) use directory::refuse_foreign;
 pub use open_log::Durability;
 pub(crate) use open_log::{LogId, OpenLog};
@@ -51,6 +56,7 @@ pub(crate) struct Shard {
     locks: Vec<Semaphore>,
     /// Rises to 1 when the shard begins to close.
     stopping: Watch,
+    busy_poll: RefCell<BusyPoll>,
 }
 
 impl Shard {
@@ -61,7 +67,7 @@ impl Shard {
         budget: Budget,
         replayed: &Barrier,
     ) -> Result<Rc<Shard>> {
-        let Budget { store: mut options, logs_at_once } = budget;
+        let Budget { store: mut options, logs_at_once, busy_poll } = budget;
         options.shard.0 = env.shard();
         let store = Store::new(&env, &dir, options);
         let replay = store.replay().await;
@@ -81,12 +87,46 @@ impl Shard {
         env.set_steady(Steady { at: env.now(), wall: env.wall() });
         let locks = Vec::from_iter((0..logs_at_once).map(|_| Semaphore::default()));
         let (jobs, logs, stopping) = Default::default();
-        Ok(Rc::new(Shard { env, jobs, dir, volume_bytes, store, logs, locks, stopping }))
+        let busy_poll = BusyPoll::new(busy_poll).into();
+        Ok(Rc::new(Shard { env, jobs, dir, volume_bytes, store, logs, locks, stopping, busy_poll }))
     }
 
     /// Begins the background work. That opens logs, so the replay must have succeeded on all shards.
     pub(crate) fn begin(self: &Rc<Self>) {
         self.env.spawn(Queue::Background, maintenance::run(self.clone()));
+    }
+
+    /// Does an append, and sends its result. A lone writer wakes up while the device works.
+    pub(crate) async fn answer_append<T>(
+        &self,
+        reply: Reply<T>,
+        mut append: Pin<&mut impl Future<Output = Result<T>>>,
+    ) {
+        let polled_for = self.busy_poll.borrow_mut().begin(self.env.now());
+        match polled_for {
+            None => reply.after(OnDrop::Cancel, append).await,
+            Some(limit) => {
+                // Waking a thread takes time, so the write goes first.
+                let submitted = self.env.next_turn().map(|()| None);
+                match or(append.as_mut().map(Some), submitted).await {
+                    Some(result) => reply.send(result),
+                    None => reply.announce(limit).after(OnDrop::Cancel, append).await,
+                }
+            }
+        }
+        self.busy_poll.borrow_mut().end(self.env.now());
+    }
+
+    /// Keeps the shard from sleeping while a lone writer is quick. It never returns.
+    pub(crate) async fn stay_awake<T>(&self) -> T {
+        while self.busy_poll.borrow().polls(self.env.now()) {
+            self.env.next_turn().await;
+            if self.env.activity().runnable() == 0 {
+                // The kernel's own threads, which complete a write, may need this processor.
+                std::thread::yield_now();
+            }
+        }
+        std::future::pending().await
     }
 
     /// The open log that a handle stands for.

@@ -22,6 +22,7 @@ use futures_lite::future::{block_on, or, poll_once};
 use futures_util::future::Shared;
 use futures_util::{FutureExt, StreamExt};
 
+use crate::answer::{self, Answer, OnDrop, Reply};
 use crate::call::Call;
 use crate::error::{Cause, Error, ErrorKind, Result};
 use crate::options::{Budget, Options};
@@ -32,14 +33,6 @@ type Job = Box<dyn FnOnce(Rc<Shard>) -> Pin<Box<dyn Future<Output = ()>>> + Send
 
 thread_local! {
     static IS_SHARD: Cell<bool> = const { Cell::new(false) };
-}
-
-/// The fate of work whose caller has stopped waiting.
-#[derive(Clone, Copy)]
-pub(crate) enum OnDrop {
-    /// It ends at its next wait. It must leave nothing half done there.
-    Cancel,
-    Finish,
 }
 
 /// The running shards. Dropping the last handle closes them, and waits for that.
@@ -77,6 +70,18 @@ impl Threads {
         shard::owner(name, self.queues.len())
     }
 
+    /// Queues a job for a shard now. The future has its reply.
+    pub(crate) fn queue<T: Send + 'static, F: Future<Output = ()> + 'static>(
+        &self,
+        shard: usize,
+        job: impl FnOnce(Rc<Shard>, Reply<T>) -> F + Send + 'static,
+    ) -> Answer<T> {
+        let (reply, answer) = answer::channel();
+        // A closed queue drops the job, and with it the reply.
+        let _ = self.queues[shard].unbounded_send(Box::new(|shard| Box::pin(job(shard, reply))));
+        answer
+    }
+
     /// Queues work for a shard now. The future has its result.
     pub(crate) fn send<T: Send + 'static>(
         &self,
@@ -84,20 +89,7 @@ impl Threads {
         on_drop: OnDrop,
         work: impl AsyncFnOnce(Rc<Shard>) -> Result<T> + Send + 'static,
     ) -> Answer<T> {
-        let (mut reply, answer) = oneshot::channel();
-        let job: Job = Box::new(move |shard| {
-            Box::pin(async move {
-                let done = async { Some(work(shard).await) };
-                let done = match on_drop {
-                    OnDrop::Cancel => or(reply.cancellation().map(|()| None), done).await,
-                    OnDrop::Finish => done.await,
-                };
-                done.map(|result| reply.send(result));
-            })
-        });
-        // A closed queue drops the job, and with it the reply.
-        let _ = self.queues[shard].unbounded_send(job);
-        answer
+        self.queue(shard, move |shard, reply| reply.after(on_drop, work(shard)))
     }
 
     /// A call that queues work for a shard when it is first polled.
@@ -112,8 +104,8 @@ impl Threads {
     }
 
     /// The result in an answer. There is none if the shard has ended first.
-    pub(crate) fn result<T>(&self, answer: Result<Result<T>, oneshot::Canceled>) -> Result<T> {
-        answer.unwrap_or_else(|_| Err(Error::closed(&self.dir)))
+    pub(crate) fn result<T>(&self, answer: Option<Result<T>>) -> Result<T> {
+        answer.unwrap_or_else(|| Err(Error::closed(&self.dir)))
     }
 
     /// Lets the shards finish their queued work, and waits until the directory is closed and unlocked.
@@ -122,9 +114,6 @@ impl Threads {
         self.ended.clone().await.unwrap_or_else(|_| Err(panicked(&self.dir)))
     }
 }
-
-/// The result of work on a shard, on its way.
-pub(crate) type Answer<T> = oneshot::Receiver<Result<T>>;
 
 impl Drop for Threads {
     fn drop(&mut self) {
@@ -209,7 +198,7 @@ fn launch(dir: &Path, budget: &Budget, runtime: Runtime) -> Result<Launched, Sta
 
 /// Begins each job in the order of the queue, so that it takes its place in that order wherever it has to wait.
 async fn serve(shard: &Rc<Shard>, mut jobs: mpsc::UnboundedReceiver<Job>) {
-    while let Some(job) = jobs.next().await {
+    while let Some(job) = or(jobs.next(), shard.stay_awake()).await {
         let mut work = job(shard.clone());
         if poll_once(&mut work).await.is_none() {
             let pass = shard.jobs.enter();

@@ -162,6 +162,11 @@ impl RealEnv {
         }
     }
 
+    /// Waits until the loop has submitted all operations, and has looked for completions and timers. It does not sleep meanwhile.
+    pub async fn next_turn(&self) {
+        line::look(self, false).await;
+    }
+
     fn spawn_boxed(&self, queue: Queue, task: Pin<Box<dyn Future<Output = ()>>>) {
         let task = Tracked::new(self.activity().clone(), task);
         self.launch(line::watched(self.clone(), queue, task));

@@ -57,6 +57,7 @@ fn bad_input_is_refused_and_foreign_files_stay() {
         Options { shards: 0, ..usual },
         Options { cache_bytes: 1, ..usual },
         Options { open_files: Some(9), ..usual },
+        Options { busy_poll: std::time::Duration::MAX, ..usual },
     ] {
         assert_eq!(
             Engine::open_with(dir.path().join("new"), options).wait().unwrap_err().kind(),

@@ -226,7 +226,7 @@ proptest! {
         const NAMES: [&str; 2] = ["a", "d"];
         let dir = tempfile::tempdir().unwrap();
         // A small cache, so that reads go to the files.
-        let open = |shards| Engine::open_with(&dir, Options { shards, cache_bytes: shards * (4 << 20), open_files: Some(256) }).wait().unwrap();
+        let open = |shards| Engine::open_with(&dir, Options { shards, cache_bytes: shards * (4 << 20), open_files: Some(256), ..Options::default() }).wait().unwrap();
         let mut engine = open(1);
         let mut logs = NAMES.map(|name| Held::open(&engine, name, Model::default()));
         for (serial, (at, step, drops)) in (0..).zip(steps) {
