@@ -33,7 +33,9 @@ const RUN_BYTES_MAX: usize = 256 << 10;
 const RETAINED_BYTES: usize = 8 << 20;
 /// For each new slab, the search for unwanted ones passes over so many that readers want.
 const SEARCHED_MAX: usize = 4;
-/// An evicted slab that is not filled again within this time goes back to the system.
+/// A growing cache prepares slabs for this part of its size. Logs that grow in step begin their runs all at once.
+const SPARE_SHARE: usize = 4;
+/// A spare or evicted slab that is not filled within this time goes back to the system.
 const FREE_FOR: Duration = Duration::from_secs(5);
 /// The cache gives its memory back after a period in which fewer bytes were written and read.
 const IDLE_PERIOD: Duration = Duration::from_secs(30);
@@ -55,8 +57,10 @@ pub(crate) struct Cache<E: Env> {
     /// The bytes of all slabs, free and pinned ones included.
     size: Cell<usize>,
     serial: Cell<u64>,
-    /// The next slab. Another thread has touched its pages first, which takes long.
-    spare: RefCell<Option<Pages>>,
+    /// The next slabs. Another thread has touched their pages first, which takes long.
+    spares: RefCell<Vec<Pages>>,
+    /// When it last took a new slab.
+    grown_at: Cell<Instant>,
     is_preparing: Cell<bool>,
     is_shrinking: Cell<bool>,
     /// The bytes that were written and read in this period; `None` while the cache is empty.
@@ -93,7 +97,7 @@ impl<E: Env> Cache<E> {
         backlog: &Rc<Backlog>,
         usage: &Arc<Usage>,
     ) -> Rc<Cache<E>> {
-        let (slabs, pinned, pinned_bytes, size, serial, spare, is_preparing, traffic) =
+        let (slabs, pinned, pinned_bytes, size, serial, spares, is_preparing, traffic) =
             Default::default();
         let (env, backlog, usage) = (env.clone(), backlog.clone(), usage.clone());
         Rc::new(Cache {
@@ -106,7 +110,8 @@ impl<E: Env> Cache<E> {
             pinned_bytes,
             size,
             serial,
-            spare,
+            spares,
+            grown_at: Cell::new(Instant::ZERO),
             is_preparing,
             is_shrinking: Cell::new(false),
             searched: Cell::new(0),
@@ -190,7 +195,7 @@ impl<E: Env> Cache<E> {
 
     /// Gives back the memory beyond so many bytes, as far as it is not needed.
     pub(crate) fn shrink_to(&self, bytes: usize) {
-        self.spare.take();
+        self.spares.take();
         while self.size.get() > bytes
             && let Some(arena) = self.reclaim()
         {
@@ -245,24 +250,40 @@ impl<E: Env> Cache<E> {
     }
 
     fn allocate(self: &Rc<Self>, size: usize) -> io::Result<Arena> {
-        let spare = self.spare.borrow_mut().take_if(|spare| spare.len() == size);
+        let spare = self.spares.borrow_mut().pop_if(|spare| spare.len() == size);
         let pages = spare.map_or_else(|| Pages::new(size), Ok)?;
         self.resize(self.size.get() + size);
-        let grows_on = size == HUGE_PAGE_BYTES
-            && (4 * size..=self.capacity.get().saturating_sub(size)).contains(&self.size.get());
-        if grows_on && !self.is_preparing.replace(true) {
-            let cache = self.clone();
-            self.env.spawn(Queue::Storage, async move {
-                let prepare = || {
-                    let mut pages = Pages::new(HUGE_PAGE_BYTES).ok()?;
-                    pages.populate();
-                    Some(pages)
-                };
-                cache.spare.replace(cache.env.spawn_blocking(prepare).await);
-                cache.is_preparing.set(false);
-            });
+        self.spares.borrow_mut().truncate(self.spares_max());
+        self.grown_at.set(self.env.now());
+        if size == HUGE_PAGE_BYTES && self.lacks_spare() && !self.is_preparing.replace(true) {
+            self.env.spawn(Queue::Storage, self.clone().prepare_spares());
         }
         Ok(Arena::new(pages))
+    }
+
+    /// How many spare slabs it may have. They count against its capacity.
+    fn spares_max(&self) -> usize {
+        let (size, room) = (self.size.get(), self.capacity.get().saturating_sub(self.size.get()));
+        room.min(size / SPARE_SHARE) / HUGE_PAGE_BYTES
+    }
+
+    fn lacks_spare(&self) -> bool {
+        self.spares.borrow().len() < self.spares_max()
+    }
+
+    async fn prepare_spares(self: Rc<Self>) {
+        let prepare = || {
+            let mut pages = Pages::new(HUGE_PAGE_BYTES).ok()?;
+            pages.populate();
+            Some(pages)
+        };
+        while self.lacks_spare()
+            && let Some(pages) = self.env.spawn_blocking(prepare).await
+            && self.lacks_spare()
+        {
+            self.spares.borrow_mut().push(pages);
+        }
+        self.is_preparing.set(false);
     }
 
     /// Evicts the written slabs that no reader wants, until it has passed over `wanted_max` others. The oldest slab is
@@ -272,6 +293,9 @@ impl<E: Env> Cache<E> {
         self.unpin(now);
         self.search(0, 1, now);
         self.searched.set(self.search(self.searched.get(), wanted_max, now));
+        if now.since(self.grown_at.get()) > FREE_FOR {
+            self.spares.take();
+        }
         let is_surplus = |(_, since): &mut (Arena, Instant)| now.since(*since) > FREE_FOR;
         while let Some((arena, _)) = self.free.borrow_mut().pop_front_if(is_surplus) {
             self.resize(self.size.get() - arena.size());
@@ -336,4 +360,27 @@ impl<E: Env> Cache<E> {
             self.evict(slabs.remove(oldest)?, now);
         }
     }
+}
+
+#[test]
+fn spare_slabs_stay_within_the_capacity_and_go_when_it_stops_growing() {
+    let sim = crate::env::sim::Sim::new(1);
+    let env = sim.node().env();
+    let body = async {
+        let backlog = Backlog::new(&crate::disk::Disk::default(), usize::MAX, usize::MAX);
+        let cache = Cache::new(&env, 20 * HUGE_PAGE_BYTES, &backlog, &Arc::default());
+        let pause = async |time| env.sleep_until(env.now().after(time)).await;
+        let grow = async |slabs: usize, times: usize| {
+            for _ in 0..times {
+                cache.allocate(slabs * HUGE_PAGE_BYTES).unwrap();
+                pause(Duration::from_secs(1)).await;
+            }
+            cache.spares.borrow().len()
+        };
+        assert_eq!([grow(1, 3).await, grow(1, 9).await, grow(7, 1).await], [0, 3, 1]);
+        pause(FREE_FOR).await;
+        cache.evict_unwanted(0);
+        assert!(cache.spares.borrow().is_empty());
+    };
+    env.node().run(body).expect("nobody ends the node");
 }
