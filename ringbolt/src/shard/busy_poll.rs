@@ -13,9 +13,12 @@ use engine::time::Instant;
 
 /// A miss outweighs so many waits that have ended in time.
 const MISS_WEIGHT: u32 = 8;
-/// A miss that brings the debt so far stops the polling for [`BACKOFF`].
+/// A miss that brings the debt so far stops the polling …
 const DEBT_MAX: u32 = 8 * MISS_WEIGHT;
-const BACKOFF: Duration = Duration::from_millis(250);
+/// … for a time in this range, which doubles until the debt is paid. The first ones pass over a stall of the device.
+const BACKOFF: [Duration; 2] = [Duration::from_millis(5), Duration::from_secs(1)];
+/// A wait in which the threads have slept may take so many times the limit, because it includes their wake-ups.
+const ASLEEP_TIMES: u32 = 2;
 
 /// The appends of one shard.
 #[derive(Default)]
@@ -29,6 +32,7 @@ pub(super) struct BusyPoll {
     /// The present wait has begun with polling.
     polls: bool,
     debt: u32,
+    backoff: Duration,
     backs_off_until: Instant,
 }
 
@@ -61,13 +65,18 @@ impl BusyPoll {
 
     /// Returns whether the wait has ended within the limit.
     fn end_wait(&mut self, now: Instant) -> bool {
-        let is_in_time = now.since(std::mem::replace(&mut self.since, now)) < self.limit;
+        let limit = if self.polls { self.limit } else { ASLEEP_TIMES * self.limit };
+        let is_in_time = now.since(std::mem::replace(&mut self.since, now)) < limit;
         if self.polls && is_in_time {
             self.debt = self.debt.saturating_sub(1);
+            if self.debt == 0 {
+                self.backoff = Duration::ZERO;
+            }
         } else if self.polls {
             self.debt = DEBT_MAX.min(self.debt + MISS_WEIGHT);
             if self.debt == DEBT_MAX {
-                self.backs_off_until = now.after(BACKOFF);
+                self.backoff = (2 * self.backoff).clamp(BACKOFF[0], BACKOFF[1]);
+                self.backs_off_until = now.after(self.backoff);
             }
         }
         is_in_time
@@ -99,6 +108,7 @@ mod tests {
     #[test]
     fn it_polls_only_for_a_quick_writer_on_a_fast_device() {
         assert_eq!(polled(LIMIT, |_, _| [10, 100]), 999);
+        assert_eq!(polled(LIMIT, |_, polls| if polls { [10, 100] } else { [200, 400] }), 999);
         assert_eq!(polled(LIMIT, |_, _| [1_000, 100]), 0);
         assert_eq!(polled(LIMIT, |_, _| [10, 1_000]), 0);
         assert_eq!(polled(Duration::ZERO, |_, _| [0, 0]), 0);
@@ -107,8 +117,12 @@ mod tests {
     #[test]
     fn rare_misses_do_not_stop_it_but_a_contended_processor_does() {
         assert_eq!(polled(LIMIT, |at, _| [10, if at % 20 == 10 { 2_000 } else { 100 }]), 949);
-        assert_eq!(polled(LIMIT, |_, polls| [10, if polls { 3_000 } else { 100 }]), 8);
-        assert_eq!(polled(LIMIT, |_, polls| [if polls { 3_000 } else { 10 }, 100]), 9);
+        assert!(
+            polled(LIMIT, |at, _| [10, if (100..130).contains(&at) { 500 } else { 100 }]) > 850
+        );
+        assert!(polled(LIMIT, |_, polls| [10, if polls { 3_000 } else { 100 }]) < 15);
+        assert!(polled(LIMIT, |_, polls| [if polls { 3_000 } else { 10 }, 100]) < 15);
+        assert!(polled(LIMIT, |_, _| [10, 500]) < 20);
     }
 
     #[test]

@@ -79,6 +79,29 @@ async fn tasks_write_to_logs_on_several_shards_whose_number_may_change() {
 }
 
 #[test]
+fn a_lone_writer_that_is_polled_for_can_still_cancel_and_overlap_its_appends() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options { busy_poll: std::time::Duration::from_millis(10), ..Options::default() };
+    let log = Engine::open_with(&dir, options).wait().unwrap().log("t").wait().unwrap();
+    let mut expected = Vec::new();
+    for round in 0..20 {
+        for _ in 0..5 {
+            assert_eq!(log.append(Record::new("alone")).wait().unwrap(), expected.len() as u64);
+            expected.push("alone");
+        }
+        if round % 2 == 0 {
+            block_on(futures_lite::future::poll_once(log.append(Record::new("dropped"))));
+            expected.resize(log.offsets().wait().unwrap().end as usize, "dropped");
+        } else {
+            let offsets = block_on(try_join_all((0..3).map(|_| log.append(Record::new("three")))));
+            assert_eq!(offsets.unwrap(), Vec::from_iter((expected.len() as u64..).take(3)));
+            expected.extend(["three"; 3]);
+        }
+    }
+    assert_eq!(texts(&all(&log)), expected);
+}
+
+#[test]
 fn the_last_drop_syncs_and_releases_the_directory() {
     let (engine, log, dir) = open();
     drop(engine);
