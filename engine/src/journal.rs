@@ -24,6 +24,7 @@
 //!
 //! Source: the journal of Apache BookKeeper, and the write-ahead logs of databases.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -64,6 +65,14 @@ pub(crate) use recovery::{Outcome, Terms, WINDOW_BYTES_MAX, acknowledge_loss, re
 
 /// Directory of the journals, in the data directory. Each is named after its shard's number.
 pub const DIR: &str = "journal";
+
+/// Whether these names of files in [`DIR`] include the header and a synced part of a shard's journal. Once a journal has
+/// both, it keeps them until it is closed, replayed or parked.
+pub fn is_among(names: &BTreeSet<String>, shard: usize) -> bool {
+    let header = shard.to_string();
+    let prefix = Kind::Synced.prefix(&header);
+    names.contains(&header) && names.iter().any(|name| name.starts_with(&prefix))
+}
 
 /// A write-ahead log may always have so many parts.
 pub(crate) const PARTS_MIN: usize = 3;

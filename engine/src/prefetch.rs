@@ -11,6 +11,8 @@ use std::collections::VecDeque;
 const LINE_BYTES: usize = 64;
 /// Most items of one round. Their lines stay in the second-level cache until they are used.
 pub const ROUND_ITEMS_MAX: usize = 32;
+/// A longer copy gets its further lines from the processor's own prefetcher.
+pub const COPIED_BYTES_MAX: usize = 1536;
 
 /// Takes each item from `items` some steps before it gives that on. The loads that making it has begun overlap meanwhile.
 pub(crate) fn ahead<I: Iterator>(items: I) -> impl Iterator<Item = I::Item> {
@@ -24,7 +26,7 @@ pub(crate) fn ahead<I: Iterator>(items: I) -> impl Iterator<Item = I::Item> {
 
 /// Begins to load `bytes` from `start` on. The address need not be valid.
 #[inline]
-pub(crate) fn bytes(start: *const u8, bytes: usize) {
+pub fn bytes(start: *const u8, bytes: usize) {
     let skipped = start.addr() % LINE_BYTES;
     for at in (0..skipped + bytes).step_by(LINE_BYTES) {
         line(start.wrapping_sub(skipped).wrapping_add(at));

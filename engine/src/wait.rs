@@ -282,6 +282,16 @@ pub struct SemaphorePermit {
 }
 
 impl Semaphore {
+    /// Begins to [load](crate::prefetch) one depth of it.
+    #[inline]
+    pub fn prefetch(&self, depth: usize) {
+        match depth {
+            0 => crate::prefetch::counted(Rc::as_ptr(&self.0)),
+            1 => self.0.now.prefetch(),
+            _ => {}
+        }
+    }
+
     /// A semaphore with so many permits; at least 1.
     pub fn new(at_once: u64) -> Semaphore {
         let permits = Semaphore::default();

@@ -9,7 +9,7 @@ use crate::answer::Answer;
 use crate::error::{Error, ErrorKind, Result};
 use crate::link::Link;
 use crate::record::{Batch, Record, encode};
-use crate::shard::Durability;
+use crate::shard::{Durability, Upcoming};
 
 /// An append that has yet to be made. Set its terms, and then await it or [wait](Append::wait) for it, like a [`Call`](crate::Call).
 ///
@@ -63,11 +63,13 @@ impl<T> Future for Append<T> {
         if let Some(batch) = batch.take() {
             let batch = batch.map_err(|why| Error::new(ErrorKind::Invalid, &link.id.dir, why))?;
             let (id, expected_end, durability) = (link.id.clone(), *expected_end, *durability);
-            *answer = Some(link.threads.queue(link.shard, move |shard, reply| async move {
-                let append =
-                    async { shard.log(&id)?.append(batch, expected_end, durability).await };
-                shard.answer_append(reply, pin!(append)).await;
-            }));
+            let upcoming = batch.as_ref().map(|it| Upcoming::new(&id, it.batch().bytes()));
+            *answer =
+                Some(link.threads.queue(link.shard, upcoming, move |shard, reply| async move {
+                    let append =
+                        async { shard.log(&id)?.append(batch, expected_end, durability).await };
+                    shard.answer_append(reply, pin!(append)).await;
+                }));
         }
         let answer = answer.as_mut().expect("an append is not polled after its end");
         Poll::Ready(link.threads.result(ready!(Pin::new(answer).poll(cx))).map(*output))

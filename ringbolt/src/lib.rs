@@ -61,6 +61,7 @@ mod append;
 mod call;
 mod error;
 mod handle;
+mod jobs;
 mod link;
 mod log_handle;
 mod options;

@@ -1,7 +1,6 @@
 //! One shard of an engine: a [`Store`], and the open logs whose names fall to it. It lives on its own thread.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -15,7 +14,7 @@ use engine::env::{Env, File, Open, Queue, Unsynced};
 use engine::log::recovery::Expected;
 use engine::store::{CREATED_FILE, SETTINGS_FILE, is_log_file};
 use engine::time::Steady;
-use engine::wait::{Gate, Semaphore, SemaphorePermit, Watch};
+use engine::wait::{Semaphore, SemaphorePermit, Watch};
 use futures_lite::future::or;
 use futures_util::FutureExt;
 use futures_util::stream::{self, StreamExt};
@@ -30,6 +29,8 @@ mod directory;
 mod maintenance;
 mod open_log;
 mod pages;
+pub(crate) mod running;
+mod table;
 
 use busy_poll::BusyPoll;
 pub(crate) use directory::refuse_foreign;
@@ -37,6 +38,8 @@ pub use open_log::Durability;
 pub(crate) use open_log::{LogId, OpenLog};
 pub use pages::Position;
 pub(crate) use pages::{Cursor, Page, Query};
+use table::Table;
+pub(crate) use table::Upcoming;
 
 /// The shard, of so many, that owns the log with this name.
 pub(crate) fn owner(name: &str, shards: usize) -> usize {
@@ -45,13 +48,11 @@ pub(crate) fn owner(name: &str, shards: usize) -> usize {
 
 pub(crate) struct Shard {
     pub env: RealEnv,
-    /// The jobs that have had to wait.
-    pub jobs: Gate,
     dir: PathBuf,
     /// The size of its file system.
     volume_bytes: u64,
     store: Store,
-    logs: RefCell<HashMap<Arc<str>, Rc<OpenLog>>>,
+    logs: RefCell<Table>,
     /// A log is opened, configured or deleted under the lock that its name falls to. Their number bounds the descriptors for that.
     locks: Vec<Semaphore>,
     /// Rises to 1 when the shard begins to close.
@@ -86,9 +87,9 @@ impl Shard {
         // A wall clock that jumps ahead expires nothing.
         env.set_steady(Steady { at: env.now(), wall: env.wall() });
         let locks = Vec::from_iter((0..logs_at_once).map(|_| Semaphore::default()));
-        let (jobs, logs, stopping) = Default::default();
+        let (logs, stopping) = Default::default();
         let busy_poll = BusyPoll::new(busy_poll).into();
-        Ok(Rc::new(Shard { env, jobs, dir, volume_bytes, store, logs, locks, stopping, busy_poll }))
+        Ok(Rc::new(Shard { env, dir, volume_bytes, store, logs, locks, stopping, busy_poll }))
     }
 
     /// Begins the background work. That opens logs, so the replay must have succeeded on all shards.
@@ -131,13 +132,16 @@ impl Shard {
 
     /// The open log that a handle stands for.
     pub(crate) fn log(&self, id: &Arc<LogId>) -> Result<Rc<OpenLog>> {
-        let known =
-            self.logs.borrow().get(&id.name).filter(|log| Arc::ptr_eq(&log.id, id)).cloned();
-        known.ok_or_else(|| id.deleted())
+        self.logs.borrow().log(id).ok_or_else(|| id.deleted())
     }
 
     fn all_logs(&self) -> Vec<Rc<OpenLog>> {
-        self.logs.borrow().values().cloned().collect()
+        self.logs.borrow().all()
+    }
+
+    /// Begins to load the memory of their logs, so that the misses of the processor's cache overlap.
+    pub(crate) fn prefetch(&self, appends: impl Iterator<Item = Upcoming> + Clone) {
+        self.logs.borrow().prefetch(appends);
     }
 
     async fn lock(&self, name: &str) -> SemaphorePermit {
@@ -154,7 +158,7 @@ impl Shard {
 
     /// Opens a log, or shares the open one. One that does not exist is created only if `creates` says so.
     pub(crate) async fn open_log(&self, name: &str, creates: bool) -> Result<Arc<LogId>> {
-        let known = || self.logs.borrow().get(name).map(|log| log.id.clone());
+        let known = || self.logs.borrow().id_of(name);
         if let Some(id) = known() {
             return Ok(id);
         }
@@ -177,10 +181,8 @@ impl Shard {
             // Without it, only the first checkpoint tells a lost segment from a new log.
             let _ = self.env.create_empty(&dir.join(CREATED_FILE)).await;
         }
-        let id = Arc::new(LogId { name: name.into(), dir });
-        let open = OpenLog::new(id.clone(), log, self.store.shared().disk.clone(), settings);
-        self.logs.borrow_mut().insert(id.name.clone(), Rc::new(open));
-        Ok(id)
+        let open = |id| OpenLog::new(id, log, self.store.shared().disk.clone(), settings);
+        Ok(self.logs.borrow_mut().insert(name, dir, open))
     }
 
     async fn stored_settings(&self, dir: &Path) -> Result<Settings> {
@@ -231,7 +233,7 @@ impl Shard {
         self.env.remove_tree(&trash).await.map_err(|error| Error::new(ErrorKind::Io, &trash, error))
     }
 
-    /// Finishes the jobs, and closes the logs and the store. On a disk that stays full it ends as in a crash.
+    /// Closes the logs after the changes that have begun, and then the store. On a disk that stays full it ends as in a crash.
     pub(crate) async fn close(&self) -> Result<()> {
         self.stopping.raise(1);
         let starved = async {
@@ -242,6 +244,15 @@ impl Shard {
         or(self.close_cleanly(), starved).await
     }
 
+    async fn close_store(&self) -> Result<()> {
+        // A failed device keeps its journal.
+        if !self.store.shared().disk.has_failed() {
+            let dir = self.dir.clone();
+            self.env.spawn_blocking(move || running::remove(&dir)).await?;
+        }
+        self.store.close().await.map_err(|error| error.at(&self.dir))
+    }
+
     async fn close_cleanly(&self) -> Result<()> {
         let mut locks = Vec::new();
         for lock in &self.locks {
@@ -249,10 +260,9 @@ impl Shard {
         }
         let closing = stream::iter(self.all_logs()).map(|log| async move { log.close().await });
         let logs: Vec<Result<()>> = closing.buffer_unordered(locks.len()).collect().await;
-        let store = self.store.close().await.map_err(|error| error.at(&self.dir));
+        let store = self.close_store().await;
         // Each job that is left gets an error now.
         drop(locks);
-        self.jobs.close().await;
         logs.into_iter().chain([store]).collect()
     }
 }

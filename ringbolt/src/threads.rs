@@ -9,37 +9,46 @@
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::{Arc, Barrier, mpsc as blocking};
+use std::sync::{Arc, Barrier, Mutex, MutexGuard, PoisonError, mpsc as blocking};
 
 use engine::env::real::{
     DataLock, RealEnv, Runtime, ShardOptions, Shards, StartError, start_shards,
 };
-use engine::env::{Env, Queue};
 use futures_channel::{mpsc, oneshot};
-use futures_lite::future::{block_on, or, poll_once};
+use futures_lite::future::block_on;
+use futures_util::FutureExt;
 use futures_util::future::Shared;
-use futures_util::{FutureExt, StreamExt};
 
 use crate::answer::{self, Answer, OnDrop, Reply};
 use crate::call::Call;
 use crate::error::{Cause, Error, ErrorKind, Result};
+use crate::jobs::{Job, serve};
 use crate::options::{Budget, Options};
-use crate::shard::{self, Shard};
-
-/// Work for a shard. It gives the future that does it there.
-type Job = Box<dyn FnOnce(Rc<Shard>) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+use crate::shard::{self, Shard, Upcoming, running};
 
 thread_local! {
     static IS_SHARD: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The end of an engine's threads.
+type Ended = Shared<oneshot::Receiver<Result<()>>>;
+
+/// The engines that are ending while nobody waits for them, as after a cancelled opening. Each still has its directory.
+static ABANDONED: Mutex<Vec<(PathBuf, Ended)>> = Mutex::new(Vec::new());
+
+/// Forgets those that have ended.
+fn abandoned() -> MutexGuard<'static, Vec<(PathBuf, Ended)>> {
+    let mut all = ABANDONED.lock().unwrap_or_else(PoisonError::into_inner);
+    all.retain(|(_, ended)| ended.clone().now_or_never().is_none());
+    all
 }
 
 /// The running shards. Dropping the last handle closes them, and waits for that.
 pub(crate) struct Threads {
     pub dir: PathBuf,
     queues: Vec<mpsc::UnboundedSender<Job>>,
-    ended: Shared<oneshot::Receiver<Result<()>>>,
+    ended: Ended,
 }
 
 impl Threads {
@@ -49,6 +58,11 @@ impl Threads {
         let dir =
             std::path::absolute(&dir).map_err(|why| Error::new(ErrorKind::Invalid, &dir, why))?;
         let budget = options.budget().map_err(|why| Error::new(ErrorKind::Invalid, &dir, why))?;
+        let earlier = abandoned().iter().rfind(|(its, _)| *its == dir).cloned();
+        if let Some((_, ended)) = earlier {
+            // This opening meets the same cause again, if there was one.
+            let _ = ended.await;
+        }
         let ((tell_started, started), (tell_ended, ended)) =
             (oneshot::channel(), oneshot::channel());
         let its_dir = dir.clone();
@@ -74,11 +88,12 @@ impl Threads {
     pub(crate) fn queue<T: Send + 'static, F: Future<Output = ()> + 'static>(
         &self,
         shard: usize,
+        append: Option<Upcoming>,
         job: impl FnOnce(Rc<Shard>, Reply<T>) -> F + Send + 'static,
     ) -> Answer<T> {
         let (reply, answer) = answer::channel();
         // A closed queue drops the job, and with it the reply.
-        let _ = self.queues[shard].unbounded_send(Box::new(|shard| Box::pin(job(shard, reply))));
+        let _ = self.queues[shard].unbounded_send(Job::new(append, |shard| job(shard, reply)));
         answer
     }
 
@@ -89,7 +104,7 @@ impl Threads {
         on_drop: OnDrop,
         work: impl AsyncFnOnce(Rc<Shard>) -> Result<T> + Send + 'static,
     ) -> Answer<T> {
-        self.queue(shard, move |shard, reply| reply.after(on_drop, work(shard)))
+        self.queue(shard, None, move |shard, reply| reply.after(on_drop, work(shard)))
     }
 
     /// A call that queues work for a shard when it is first polled.
@@ -119,7 +134,7 @@ impl Drop for Threads {
     fn drop(&mut self) {
         // A shard gets here if it wakes a task that nothing else refers to. It must not wait for itself.
         if IS_SHARD.get() || self.queues.is_empty() {
-            return;
+            return abandoned().push((self.dir.clone(), self.ended.clone()));
         }
         let is_reported = self.ended.peek().is_some();
         if let Err(error) = block_on(self.close())
@@ -142,6 +157,7 @@ fn supervise(
 ) -> Result<()> {
     shard::refuse_foreign(dir)?;
     let _lock = DataLock::take(dir).map_err(|error| error.at(dir))?;
+    running::check(dir)?;
     let launched = match launch(dir, budget, Runtime::Uring) {
         Err(StartError::Executor { source, .. }) => {
             tracing::warn!(error = %source, "io_uring cannot be used; the engine runs on epoll");
@@ -152,15 +168,18 @@ fn supervise(
     let Launched { shards, queues, opened } =
         launched.map_err(|why| Error::new(ErrorKind::Io, dir, why))?;
     // Dropping the queues ends the shards.
-    if opened.iter().count() == queues.len() {
+    let has_opened = opened.iter().count() == queues.len();
+    let noted = if has_opened { running::note(dir, queues.len()) } else { Ok(()) };
+    if has_opened && noted.is_ok() {
         for queue in &queues {
-            let _ = queue.unbounded_send(Box::new(|shard| Box::pin(async move { shard.begin() })));
+            let _ = queue.unbounded_send(Job::new(None, |shard| async move { shard.begin() }));
         }
         drop(started.send(queues));
     } else {
         drop(queues);
     }
-    shards.join().into_iter().try_for_each(|ended| ended.unwrap_or_else(|_| Err(panicked(dir))))
+    let ended = shards.join().into_iter().map(|it| it.unwrap_or_else(|_| Err(panicked(dir))));
+    noted.and(ended.collect())
 }
 
 struct Launched {
@@ -183,8 +202,7 @@ fn launch(dir: &Path, budget: &Budget, runtime: Runtime) -> Result<Launched, Sta
             let shard = Shard::open(env, dir, budget, &replayed).await?;
             let _ = tell_opened.send(());
             drop(tell_opened);
-            serve(&shard, jobs).await;
-            shard.close().await
+            serve(shard, jobs).await
         }
     };
     // On io_uring a panic ends the shard. On epoll the shard would go on without one of its tasks.
@@ -194,19 +212,4 @@ fn launch(dir: &Path, budget: &Budget, runtime: Runtime) -> Result<Launched, Sta
         ..ShardOptions::default()
     };
     Ok(Launched { shards: start_shards(&options, ends, body)?, queues, opened })
-}
-
-/// Begins each job in the order of the queue, so that it takes its place in that order wherever it has to wait.
-async fn serve(shard: &Rc<Shard>, mut jobs: mpsc::UnboundedReceiver<Job>) {
-    while let Some(job) = or(jobs.next(), shard.stay_awake()).await {
-        let mut work = job(shard.clone());
-        if poll_once(&mut work).await.is_none() {
-            let pass = shard.jobs.enter();
-            shard.env.spawn(Queue::Request, async move {
-                work.await;
-                drop(pass);
-            });
-        }
-        shard.env.maybe_yield().await;
-    }
 }

@@ -4,10 +4,8 @@ use std::rc::{Rc, Weak};
 
 use super::{Inner, Log};
 use crate::env::Env;
-use crate::prefetch::{bytes, counted, value};
+use crate::prefetch::{COPIED_BYTES_MAX, bytes, counted, value};
 
-/// A longer copy gets its further lines from the processor's own prefetcher.
-const COPIED_BYTES_MAX: usize = 1536;
 /// The hot part of an observer, whose size is not known here.
 const OBSERVER_BYTES: usize = 512;
 

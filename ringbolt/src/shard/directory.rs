@@ -1,7 +1,7 @@
 //! The names in an engine's directory. Anything that the engine has not made stays as it is.
 //!
 //! ```text
-//!  .lock  journal/             of the engine
+//!  .lock  .running  journal/   of the engine
 //!  NAME/                       a log: segments, indexes, checkpoints, `log.created` and `log.settings`
 //!  .deleted-NUMBER/            the files of a deleted log, until they are removed
 //! ```
@@ -76,7 +76,7 @@ fn is_no_log(name: &str, error: &io::Error) -> bool {
         || name == "lost+found"
 }
 
-fn names_in(dir: &Path) -> io::Result<Vec<String>> {
+pub(super) fn names_in(dir: &Path) -> io::Result<Vec<String>> {
     let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().into_string().ok()));
     names.filter_map(io::Result::transpose).collect()
 }

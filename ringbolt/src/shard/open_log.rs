@@ -38,6 +38,8 @@ pub enum Durability {
 pub(crate) struct LogId {
     pub name: Arc<str>,
     pub dir: PathBuf,
+    /// Its place in its shard's [table](super::table).
+    pub slot: usize,
 }
 
 impl LogId {
@@ -62,6 +64,8 @@ pub(crate) struct OpenLog {
 }
 
 impl OpenLog {
+    pub(super) const PREFETCH_DEPTHS: usize = Log::<RealEnv>::PREFETCH_DEPTHS;
+
     pub(super) fn new(id: Arc<LogId>, stored: StoreLog, disk: Disk, settings: Settings) -> OpenLog {
         let (changes, cleanup, truncation, cursors) = Default::default();
         OpenLog {
@@ -78,6 +82,12 @@ impl OpenLog {
 
     pub(super) fn log(&self) -> &Log<RealEnv> {
         self.stored.log()
+    }
+
+    /// See [`Log::prefetch`].
+    pub(super) fn prefetch(&self, depth: usize, append_bytes: usize) {
+        self.changes.prefetch(depth);
+        self.log().prefetch(depth, append_bytes);
     }
 
     /// The end of the records that survive a power cut.

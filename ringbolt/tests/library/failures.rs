@@ -239,6 +239,7 @@ fn crashed() -> TempDir {
         log.append(Record::new("new")).wait().unwrap();
     }
     copy("journal");
+    copy(".running");
     crashed
 }
 
@@ -258,6 +259,44 @@ fn the_journal_keeps_its_records_while_their_segment_is_missing() {
     fs::rename(&aside, &segment).unwrap();
     let log = Engine::open(&dir).wait().unwrap().log("t").wait().unwrap();
     assert_eq!(texts(&all(&log)), ["old", "new", "new", "new"]);
+}
+
+#[test]
+fn a_missing_journal_is_refused_until_it_is_put_back_or_its_loss_is_accepted() {
+    for gone in [&["journal"][..], &["journal/0"], &["journal/0.synced.1", "journal/0.synced.2"]] {
+        let dir = crashed();
+        let paths = gone.iter().map(|name| dir.path().join(name)).filter(|it| it.exists());
+        let moves = Vec::from_iter(
+            paths.enumerate().map(|(at, path)| (path, dir.path().join(format!(".aside{at}")))),
+        );
+        moves.iter().for_each(|(path, aside)| fs::rename(path, aside).unwrap());
+        for _ in 0..2 {
+            let error = Engine::open(&dir).wait().unwrap_err();
+            assert_eq!(
+                (error.kind(), error.path()),
+                (ErrorKind::Damaged, &*dir.path().join("journal"))
+            );
+        }
+        moves.iter().for_each(|(path, aside)| fs::rename(aside, path).unwrap());
+        let log = Engine::open(&dir).wait().unwrap().log("t").wait().unwrap();
+        assert_eq!(texts(&all(&log)), ["old", "new", "new", "new"]);
+        drop(log);
+        fs::remove_dir_all(dir.path().join("journal")).unwrap();
+        Engine::open(&dir).wait().expect("a closed directory needs no journal");
+    }
+    let dir = crashed();
+    fs::remove_dir_all(dir.path().join("journal")).unwrap();
+    fs::remove_file(dir.path().join(".running")).unwrap();
+    assert_eq!(texts(&all(&Engine::open(&dir).wait().unwrap().log("t").wait().unwrap())), ["old"]);
+}
+
+#[test]
+fn an_opening_waits_for_the_end_of_a_cancelled_one() {
+    let dir = tempfile::tempdir().unwrap();
+    for _ in 0..10 {
+        drop(futures_lite::future::block_on(futures_lite::future::poll_once(Engine::open(&dir))));
+        Engine::open(&dir).wait().unwrap().close().wait().unwrap();
+    }
 }
 
 #[test]
