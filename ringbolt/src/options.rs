@@ -30,9 +30,9 @@ pub struct Options {
     ///
     /// By default the engine raises the soft limit of the process to the hard one, and uses half of that.
     pub open_files: Option<usize>,
-    /// The longest wait for which a shard and its caller poll in place of sleeping: 300 µs by default, and at most 10 ms.
+    /// The longest wait for which a shard and its caller poll in place of sleeping: 500 µs by default, and at most 10 ms.
     ///
-    /// They do so only while one writer appends alone, and its appends and its pauses are each shorter than this. That
+    /// They do so only while one writer appends alone, and only if that makes it clearly faster. That
     /// writer then keeps up to two processors busy. Zero turns polling off, and so does a single processor.
     pub busy_poll: Duration,
 }
@@ -43,7 +43,7 @@ impl Default for Options {
             shards: 1,
             cache_bytes: 256 << 20,
             open_files: None,
-            busy_poll: Duration::from_micros(300),
+            busy_poll: Duration::from_micros(500),
         }
     }
 }

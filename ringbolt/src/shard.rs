@@ -118,7 +118,7 @@ impl Shard {
         self.busy_poll.borrow_mut().end(self.env.now());
     }
 
-    /// Keeps the shard from sleeping while a lone writer is quick. It never returns.
+    /// Keeps the shard from sleeping while it polls for a lone writer. It never returns.
     pub(crate) async fn stay_awake<T>(&self) -> T {
         while self.busy_poll.borrow().polls(self.env.now()) {
             self.env.next_turn().await;

@@ -84,7 +84,7 @@ fn a_lone_writer_that_is_polled_for_can_still_cancel_and_overlap_its_appends() {
     let options = Options { busy_poll: std::time::Duration::from_millis(10), ..Options::default() };
     let log = Engine::open_with(&dir, options).wait().unwrap().log("t").wait().unwrap();
     let mut expected = Vec::new();
-    for round in 0..20 {
+    for round in 0..40 {
         for _ in 0..5 {
             assert_eq!(log.append(Record::new("alone")).wait().unwrap(), expected.len() as u64);
             expected.push("alone");
