@@ -85,10 +85,10 @@ fn a_lone_writer_that_is_polled_for_can_still_cancel_and_overlap_its_appends() {
     let log = Engine::open_with(&dir, options).wait().unwrap().log("t").wait().unwrap();
     let mut expected = Vec::new();
     for round in 0..40 {
-        for _ in 0..5 {
-            assert_eq!(log.append(Record::new("alone")).wait().unwrap(), expected.len() as u64);
-            expected.push("alone");
+        for offset in (expected.len() as u64..).take(5) {
+            assert_eq!(log.append(Record::new("alone")).wait().unwrap(), offset);
         }
+        expected.extend(["alone"; 5]);
         if round % 2 == 0 {
             block_on(futures_lite::future::poll_once(log.append(Record::new("dropped"))));
             expected.resize(log.offsets().wait().unwrap().end as usize, "dropped");
