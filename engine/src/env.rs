@@ -358,6 +358,18 @@ pub trait Env: Clone + 'static {
     fn processor_wait() -> Option<std::time::Duration> {
         None
     }
+    /// The time since which the shard may have been too busy to notice the event that has woken the calling task. It is `now`
+    /// where the event loop does not tell.
+    fn busy_since(&self, now: Instant) -> Instant {
+        now
+    }
+    /// A running total of the time in which the shard had nothing to do. It is zero where the event loop does not tell.
+    fn slept(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+    /// Has the event loop look at the clock at this time, in place of an earlier such call. If its thread is stopped or has no
+    /// processor then, [`Env::busy_since`] tells that afterwards.
+    fn look_up_at(&self, _at: Instant) {}
     /// 64 random bits; all randomness of a shard comes from here. Clients see some of them in ids, and
     /// must not be able to infer others: the journal's session and the keys of hashes rely on that.
     fn random(&self) -> u64;

@@ -43,8 +43,9 @@ pub fn raise(counter: &AtomicU64, by: u64) {
     counter.store(counter.load(Ordering::Relaxed).wrapping_add(by), Ordering::Relaxed);
 }
 
+/// The bucket of so many microseconds.
 #[inline]
-fn bucket(micros: u64) -> usize {
+pub fn bucket(micros: u64) -> usize {
     if micros < 4 {
         return micros as usize;
     }

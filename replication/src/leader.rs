@@ -34,11 +34,13 @@ use crate::mutant::Mutant;
 use crate::role::{Assignment, PartitionEpoch};
 use crate::tier::TierExtent;
 
+mod holders;
 mod isr;
 mod mirror;
 #[cfg(test)]
 mod tests;
 
+use holders::Holders;
 use isr::Proposal;
 
 /// The durability that a producer requires before the response (`acks`).
@@ -92,6 +94,7 @@ pub struct Leader {
     durable_end: Offset,
     /// Never falls within the leader epoch.
     high_watermark: Offset,
+    holders: Holders,
     /// `min.insync.replicas`, as configured.
     min_in_sync: usize,
     /// The in-sync replicas that acks=all needs in any case. The high watermark does not wait for them.
@@ -238,6 +241,7 @@ impl Leader {
             // If this broker was in sync, committed records are durable here. If it was not (an
             // unclean election), records that are not durable must not count as committed.
             high_watermark: high_watermark.min(view.durable_end),
+            holders: Holders::new(me),
             min_in_sync,
             min_copies: 1,
             config,
@@ -318,6 +322,18 @@ impl Leader {
     pub fn lags(&self) -> impl Iterator<Item = (BrokerId, u64)> {
         let known = self.peers.iter().filter(|(_, peer)| peer.fits);
         known.map(|(id, peer)| (*id, self.end.value().saturating_sub(peer.promise.value())))
+    }
+
+    /// The replica for which the commit of the records below `end` waits, or has waited longest. It may be this one. For a commit
+    /// that is not among the last few, it is that of a later one.
+    pub fn last_to_promise(&self, end: Offset) -> BrokerId {
+        self.holders.of(end)
+    }
+
+    /// When an in-sync follower last had all records, if it lacks some now.
+    pub fn behind_since(&self, follower: BrokerId) -> Option<Instant> {
+        let peer = self.peers.get(&follower).filter(|it| it.fits && it.promise < self.end)?;
+        self.isr.contains(&follower).then_some(peer.caught_up_at)
     }
 
     /// Whether an in-sync follower can serve a consumer from this offset on, as of its last fetch.
@@ -516,11 +532,12 @@ impl Leader {
         let proposed = self.proposal.iter().flat_map(|proposal| proposal.members());
         let proposed = proposed.filter(|_| !is_active(Mutant::IgnoreMaximalIsr));
         let maximal = self.isr.iter().copied().chain(proposed);
-        let committed = match self.isr.len() == 1 && self.proposal.is_none() {
-            true => self.durable_end,
-            false => maximal.map(|id| self.promise_of(id)).min().expect("never empty"),
+        let (committed, lowest) = match self.isr.len() == 1 && self.proposal.is_none() {
+            true => (self.durable_end, self.me),
+            false => maximal.map(|id| (self.promise_of(id), id)).min().expect("never empty"),
         };
         let rises = committed > self.high_watermark;
+        self.holders.on_promises(rises.then_some(committed), lowest);
         self.high_watermark = self.high_watermark.max(committed);
         rises
     }

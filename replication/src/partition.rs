@@ -370,6 +370,16 @@ impl<E: Env> Partition<E> {
         replica.leader().into_iter().flat_map(Leader::lags).for_each(|(id, lag)| tell(id, lag));
     }
 
+    /// Tells [`Leader::last_to_promise`], unless that is this broker.
+    pub fn last_follower_to_promise(&self, end: Offset) -> Option<BrokerId> {
+        Some(self.0.replica.borrow().leader()?.last_to_promise(end)).filter(|it| *it != self.0.me)
+    }
+
+    /// Tells [`Leader::behind_since`].
+    pub fn behind_since(&self, follower: BrokerId) -> Option<Instant> {
+        self.0.replica.borrow().leader()?.behind_since(follower)
+    }
+
     /// Tells [`Leader::can_serve`], for an offset that this log has not deleted.
     pub fn can_serve(&self, follower: BrokerId, from: Offset) -> bool {
         let replica = self.0.replica.borrow();

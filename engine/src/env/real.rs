@@ -301,6 +301,29 @@ impl Env for RealEnv {
         processors::wait_if_pinned()
     }
 
+    #[inline]
+    fn busy_since(&self, now: Instant) -> Instant {
+        match &self.0.tasks {
+            Tasks::Epoll(_) => line::entered_at().min(now),
+            Tasks::Uring(reactor) => line::entered_at().min(reactor.busy_since.get()),
+        }
+    }
+
+    #[inline]
+    fn slept(&self) -> Duration {
+        match &self.0.tasks {
+            Tasks::Epoll(_) => Duration::ZERO,
+            Tasks::Uring(reactor) => reactor.slept.get(),
+        }
+    }
+
+    #[inline]
+    fn look_up_at(&self, at: Instant) {
+        if let Tasks::Uring(reactor) = &self.0.tasks {
+            reactor.awake_at.set(at);
+        }
+    }
+
     fn random(&self) -> u64 {
         rand::random()
     }

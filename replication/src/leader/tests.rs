@@ -73,6 +73,24 @@ fn the_high_watermark_is_the_least_durable_end_in_the_isr_and_never_falls() {
 }
 
 #[test]
+fn the_replica_that_a_commit_has_waited_for_is_known_afterwards() {
+    let mut two = leader(&[ME, OTHER], 0, 0, 1);
+    let last = |two: &Leader, end| two.last_to_promise(Offset::new(end));
+    two.on_append(Offset::new(10), Instant::ZERO);
+    two.on_durable(Offset::new(10));
+    assert_eq!(last(&two, 10), OTHER);
+    promise(&mut two, 10, Some(10), 0);
+    assert_eq!((last(&two, 10), two.behind_since(OTHER)), (OTHER, None));
+
+    two.on_append(Offset::new(20), Instant::ZERO);
+    assert!(two.behind_since(OTHER).is_some());
+    promise(&mut two, 20, Some(20), 0);
+    assert_eq!(last(&two, 20), ME);
+    two.on_durable(Offset::new(20));
+    assert_eq!([last(&two, 10), last(&two, 20)], [OTHER, ME]);
+}
+
+#[test]
 fn only_acks_all_looks_at_the_isr_and_no_more_is_demanded_than_there_are() {
     let alone = leader(&[ME], 0, 0, 2);
     assert!(alone.admit(Acks::All).is_ok(), "Kafka's effectiveMinIsr: one of one");

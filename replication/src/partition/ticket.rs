@@ -94,6 +94,13 @@ impl Ticket {
         })
     }
 
+    /// Waits until this broker has written the batch, or has given it up. [`Ticket::done`] then waits only for its commit.
+    pub async fn written(&self) {
+        if let Some(reach) = &self.reach {
+            let _ = reach.commit.reach_written(self.appended.end).await;
+        }
+    }
+
     /// Waits until the batch is as durable as its acks ask.
     pub async fn done(&self) -> Result<(), Lost> {
         match &self.reach {

@@ -57,6 +57,8 @@ struct Polled {
     gives_way: bool,
     /// It has to wait in line before its next poll.
     must_wait: bool,
+    /// It has waited in line for this poll, for an event from this time on.
+    entered_at: Option<Instant>,
 }
 
 thread_local! {
@@ -87,6 +89,12 @@ pub(super) fn group() -> u64 {
     POLLED.get().group
 }
 
+/// See [`Polled::entered_at`]. Without such a wait it is the end of time.
+#[inline]
+pub(super) fn entered_at() -> Instant {
+    POLLED.get().entered_at.unwrap_or(Instant::from_nanos(u64::MAX))
+}
+
 pub(super) fn set_group(group: u64) {
     POLLED.set(Polled { group, ..POLLED.get() });
 }
@@ -100,9 +108,10 @@ pub(super) fn watched(
 ) -> impl Future<Output = ()> {
     let may_wait = matches!(queue, Queue::Request | Queue::Background);
     let (mut last, mut claims) = (Polled { may_wait, ..Polled::default() }, Claims::default());
-    let (mut is_in_line, mut is_heavy) = (false, false);
+    let (mut in_line_since, mut is_heavy) = (None, false);
     poll_fn(move |cx| {
-        let (line, is_released) = (&env.0.line, std::mem::take(&mut is_in_line));
+        let (line, entered_at) = (&env.0.line, in_line_since.take());
+        let is_released = entered_at.is_some();
         let group = if claims.is_any() { 0 } else { last.group };
         let ready = env.activity().runnable();
         // A task that nobody waits behind does not read the clock.
@@ -111,13 +120,19 @@ pub(super) fn watched(
         let is_crowded = group != 0 && (ready > READY_MAX || is_slow);
         if may_wait && !is_released && (last.must_wait || is_crowded) {
             line.enter(&env, (group, is_heavy), cx.waker().clone());
-            is_in_line = true;
+            in_line_since = Some(env.busy_since(env.now()));
             return Poll::Pending;
         }
         let begun = is_released.then(|| env.begin_budget()).or(now);
         let (polls, is_busy) = (last.polls + 1, last.gives_way);
-        let parent =
-            POLLED.replace(Polled { polls, is_busy, gives_way: false, must_wait: false, ..last });
+        let parent = POLLED.replace(Polled {
+            polls,
+            is_busy,
+            gives_way: false,
+            must_wait: false,
+            entered_at,
+            ..last
+        });
         let polled = claims.during(|| Pin::new(&mut task).poll(cx));
         last = POLLED.replace(parent);
         let took = begun.map_or(Duration::ZERO, |begun| env.now().since(begun));

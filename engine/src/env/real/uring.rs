@@ -44,6 +44,9 @@ const DEFERRED_BATCH: usize = 20;
 /// … up to this often, so that a busy shard sees its sockets as an epoll would.
 const DEFERRED_CALLS_MAX: usize = 50;
 
+/// After a sleep of this length, no event is left from the work before it.
+const SLEEP_MIN: Duration = Duration::from_micros(500);
+
 /// glommio's rings carry only its preempt timer, and count against the limit of locked memory.
 const IDLE_RING_ENTRIES: usize = 16;
 
@@ -53,6 +56,12 @@ pub(super) struct Reactor {
     pub timers: Timers,
     /// How often the ring was entered. The driver does not sleep while a task waits for the next time.
     pub turns: Watch,
+    /// The earliest time at which one of the events that the ring has last given may have happened.
+    pub busy_since: Cell<Instant>,
+    /// The time that it has slept before such times, in sum.
+    pub slept: Cell<Duration>,
+    /// No sleep that begins before this time goes beyond it.
+    pub awake_at: Cell<Instant>,
     remote: Arc<RemoteWakes>,
     /// A task was polled since the driver was.
     has_polled: Cell<bool>,
@@ -67,6 +76,9 @@ pub(super) fn make(options: &ShardOptions) -> io::Result<(LocalExecutor, Rc<Reac
         ring: Ring::new()?,
         timers: Timers::default(),
         turns: Watch::new(0),
+        busy_since: Cell::new(Instant::ZERO),
+        slept: Cell::default(),
+        awake_at: Cell::new(Instant::ZERO),
         remote: Arc::new(RemoteWakes::new()?),
         has_polled: Cell::new(true),
         has_ended: Cell::new(false),
@@ -143,6 +155,11 @@ impl Reactor {
         if self.has_ended.get() { Poll::Pending } else { task.poll(cx) }
     }
 
+    fn end_of_sleep(&self, now: Instant) -> Option<Instant> {
+        let awake_at = Some(self.awake_at.get()).filter(|at| *at > now);
+        self.timers.next().into_iter().chain(awake_at).min()
+    }
+
     async fn drive(self: Rc<Self>, origin: Instant, activity: Arc<Activity>) {
         let mut event = self.ring.await_event(self.remote.event.clone());
         let mut entered_at = since(origin);
@@ -157,12 +174,15 @@ impl Reactor {
             if is_idle || now.since(entered_at) >= SUBMIT_EVERY {
                 let is_awaited = self.turns.is_awaited();
                 let sleeps = is_idle && !is_awaited && self.remote.may_sleep();
-                self.enter(if sleeps {
-                    self.timers.next().map(|at| at.since(now))
-                } else {
-                    Some(Duration::ZERO)
+                let due = if sleeps { self.end_of_sleep(now) } else { Some(now) };
+                self.enter(due.map(|at| at.since(now)));
+                let before = std::mem::replace(&mut entered_at, since(origin));
+                self.busy_since.set(match sleeps && entered_at >= now.after(SLEEP_MIN) {
+                    // A thread that was stopped, or had no processor, has slept beyond its timer.
+                    true => due.map_or(entered_at, |due| due.min(entered_at)),
+                    false => before,
                 });
-                entered_at = since(origin);
+                self.slept.update(|slept| slept + self.busy_since.get().since(now));
                 self.remote.deliver();
                 self.timers.wake(entered_at);
                 self.turns.raise(self.turns.value() + 1);

@@ -1,0 +1,34 @@
+//! Remembers which replica has held the high watermark back, so that a slow request can name it.
+
+use engine::ids::{BrokerId, Offset};
+
+/// So many rises are kept. A request asks in the turn in which its batch is committed, and that has a few events at most.
+const RISES: usize = 4;
+
+#[derive(Debug, Clone)]
+pub(super) struct Holders {
+    /// The member with the lowest promise.
+    present: BrokerId,
+    /// The last rises, oldest first: the new high watermark, and the member that had held the old one.
+    rises: [(Offset, BrokerId); RISES],
+}
+
+impl Holders {
+    pub(super) fn new(me: BrokerId) -> Holders {
+        Holders { present: me, rises: [(Offset::ZERO, me); RISES] }
+    }
+
+    /// A promise or the members have changed. The high watermark may have `risen` to an offset.
+    pub(super) fn on_promises(&mut self, risen: Option<Offset>, lowest: BrokerId) {
+        if let Some(to) = risen {
+            self.rises.copy_within(1.., 0);
+            self.rises[RISES - 1] = (to, self.present);
+        }
+        self.present = lowest;
+    }
+
+    /// The member that was the last to promise the records below `end`, or has yet to.
+    pub(super) fn of(&self, end: Offset) -> BrokerId {
+        self.rises.iter().find(|(to, _)| *to >= end).map_or(self.present, |(_, holder)| *holder)
+    }
+}
