@@ -291,6 +291,8 @@ apis! {
         "Creates a topic from its records in the bucket."
     10_106 CleanBucket 0..=0 flexible 0, Waits:
         "Deletes the objects in the bucket that no living topic needs."
+    10_107 DescribeTop 0..=0 flexible 0, Gathers:
+        "Describes this broker's busiest clients and partitions, and its slowest requests."
     10_110 ClearFindings 0..=0 flexible 0, Gathers:
         "Accepts losses of records on this broker, and discards its unused copies."
 }

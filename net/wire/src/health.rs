@@ -141,6 +141,16 @@ message! {
         coordinator_count: i32 [0.., tag 16] = -1,
         /// How far its clock has jumped ahead of the time by which its data expires.
         clock_jump_ms: i64 [0.., tag 17],
+        /// The in-sync followers that have lately kept its batches waiting.
+        late_followers: Array<'a, LateFollower> [0.., tag 18],
+    }
+
+    /// A follower that is late: it keeps some batch waiting for 100 ms or more.
+    pub struct LateFollower {
+        /// Its id.
+        broker_id: i32,
+        /// The part of the last half minute in which it is.
+        late_percent: i32,
     }
 
     /// The certificate chain that a node uses on one listener.
@@ -269,6 +279,8 @@ message! {
         appended_rate: i64 [0.., tag 1],
         /// The bytes per second that were written to its disk for them.
         written_rate: i64 [0.., tag 2],
+        /// The part of the last half minute in which it has kept some producer waiting for 100 ms or more.
+        late_percent: i32 [0.., tag 3],
     }
 
     /// A replica with a damaged range.

@@ -119,6 +119,7 @@ pub mod share_peers;
 pub mod streams_group_describe;
 pub mod streams_group_heartbeat;
 pub mod sync_group;
+pub mod top;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod update_features;

@@ -96,6 +96,7 @@ static SHAPES: &[(i16, Shape)] = shapes![
     restore::ListStoredTopicsRequest<'_>,
     restore::RestoreTopicRequest<'_>,
     restore::CleanBucketRequest<'_>,
+    top::DescribeTopRequest,
     health::ClearFindingsRequest<'_>,
 ];
 
