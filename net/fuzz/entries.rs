@@ -105,6 +105,7 @@ use wire::share_peers::{
 use wire::streams_group_describe::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 use wire::streams_group_heartbeat::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use wire::top::{DescribeTopRequest, DescribeTopResponse};
 use wire::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use wire::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -253,7 +254,7 @@ entries! {
         ShareStoreRequest<'_>, ShareInspectRequest<'_>, DeadLettersRequest<'_>, ReadReplicaRequest,
         LifelineRequest, DescribeLinksRequest, AlterLinkRequest<'_>, DescribeHealthRequest<'_>, StartScrubRequest,
         ListStoredTopicsRequest<'_>, RestoreTopicRequest<'_>, CleanBucketRequest<'_>,
-        ClearFindingsRequest<'_>,
+        DescribeTopRequest, ClearFindingsRequest<'_>,
 }
 
 entries! {
@@ -290,7 +291,7 @@ entries! {
         ShareStoreResponse<'_>, ShareInspectResponse<'_>, DeadLettersResponse, ReadReplicaResponse<'_>,
         LifelineResponse, DescribeLinksResponse<'_>, AlterLinkResponse<'_>, DescribeHealthResponse<'_>,
         StartScrubResponse, ListStoredTopicsResponse<'_>, RestoreTopicResponse<'_>, CleanBucketResponse<'_>,
-        ClearFindingsResponse<'_>,
+        DescribeTopResponse<'_>, ClearFindingsResponse<'_>,
 }
 
 /// Which message, in which version, the input is about, and its body.

@@ -50,6 +50,7 @@ pub(crate) mod share_groups;
 pub(crate) mod share_offsets;
 pub(crate) mod share_peers;
 mod streams_groups;
+mod top;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod txn_offsets;

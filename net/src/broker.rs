@@ -22,7 +22,6 @@ pub(crate) mod concurrency;
 pub mod context;
 pub(crate) mod deadline;
 pub(crate) mod errors;
-pub(crate) mod id_map;
 pub mod options;
 pub mod partitions;
 pub(crate) mod peers;

@@ -8,6 +8,7 @@ use std::future::Future;
 use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr};
 use std::ops::Range;
+use std::time::Duration;
 
 use engine::env::{Env, Region};
 
@@ -94,6 +95,10 @@ pub trait Stream: 'static {
     /// Whether the peer has finished or the connection is broken, also while bytes of the peer lie
     /// here unread.
     fn is_left(&self) -> bool;
+    /// The time since the peer's last bytes have reached this machine, read or not; zero if that is unknown.
+    fn silence(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Ends one direction or both. Ending `Write` lets the peer read 0 after everything that was
     /// written; ending `Read` lets a read that waits here return 0.
     fn shutdown(&self, how: Shutdown);

@@ -12,7 +12,7 @@
 //! | room | holds |
 //! |---|---|
 //! | [`env`](mod@env) | traits for sockets and for queues between shards: on epoll, io_uring and the simulator |
-//! | [`limits`], [`metrics`] | the limits and their primitives; the counters |
+//! | [`limits`], `top`, [`metrics`] | the limits and their primitives; the busiest clients and slowest requests; the counters |
 //! | [`transport`] | TLS, framing, the memory budget, links to other nodes |
 //! | [`broker`] | a shard, its partitions, and calls between shards |
 //! | [`replica`] | the leader's and the follower's side of replication |
@@ -55,6 +55,7 @@ pub mod broker;
 pub mod cluster;
 pub mod env;
 pub mod hosted;
+mod id_map;
 pub mod limits;
 pub mod metrics;
 pub mod mirror;
@@ -63,6 +64,7 @@ pub mod replica;
 mod scaling;
 mod server;
 mod share;
+mod top;
 pub mod transport;
 
 pub use process::embedded::EmbeddedBroker;

@@ -13,12 +13,14 @@ use coordinator::image::Image;
 use engine::Store;
 use engine::env::Env;
 use engine::histogram::{Counted, Histogram, raise};
+use engine::ids::BrokerId;
 use engine::store::{Figure, Usage};
 use replication::Acks;
 use wire::ErrorCode;
 use wire::apis::APIS;
 
 use crate::limits::hits::Hits;
+use crate::top::Cause;
 
 pub mod health;
 pub mod links;
@@ -122,6 +124,8 @@ pub struct ShardMetrics {
     journals: Mutex<Vec<Arc<Histogram>>>,
     /// The figures of the stores, likewise.
     stores: Mutex<Vec<Arc<Usage>>>,
+    /// The followers and disks that it finds late, each with its percentage of the time.
+    late: Mutex<Vec<(Cause, u8)>>,
 }
 
 /// How much one shard has slowed clients and replicas down.
@@ -189,6 +193,7 @@ impl Default for ShardMetrics {
             errors: Mutex::default(),
             journals: Mutex::default(),
             stores: Mutex::default(),
+            late: Mutex::default(),
         }
     }
 }
@@ -238,6 +243,11 @@ impl ShardMetrics {
     pub fn has(&self, connections: usize, held_bytes: usize) {
         self.connections.store(connections as u64, Ordering::Relaxed);
         self.held_bytes.store(held_bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Sets the followers and disks that the shard finds late.
+    pub(crate) fn finds_late(&self, percents: Vec<(Cause, u8)>) {
+        *self.late.lock().unwrap_or_else(PoisonError::into_inner) = percents;
     }
 
     /// The figures of a store that has started are counted here.
@@ -317,6 +327,30 @@ impl Metrics {
             for ((key, error), count) in errors {
                 if let Ok(at) = APIS.binary_search_by_key(&key, |api| api.key) {
                     *all.entry((APIS[at].name, error)).or_default() += count;
+                }
+            }
+        }
+        all
+    }
+
+    /// The percentage of the last half minute in which each in-sync follower has kept some batch waiting for 100 ms or more.
+    /// It has only those that have done so again and again.
+    pub fn late_followers(&self) -> BTreeMap<BrokerId, u8> {
+        self.late(|cause| if let Cause::Follower(id) = cause { Some(id) } else { None })
+    }
+
+    /// That percentage for the log directories that have kept producers waiting, by their index.
+    pub fn late_dirs(&self) -> BTreeMap<usize, u8> {
+        self.late(|cause| if let Cause::Disk(at) = cause { Some(at.into()) } else { None })
+    }
+
+    /// The highest percentage of any shard.
+    fn late<K: Ord>(&self, key_of: impl Fn(Cause) -> Option<K>) -> BTreeMap<K, u8> {
+        let mut all = BTreeMap::new();
+        for shard in &self.shards {
+            for &(cause, percent) in &*shard.late.lock().unwrap_or_else(PoisonError::into_inner) {
+                if let Some(highest) = key_of(cause).map(|key| all.entry(key).or_insert(0)) {
+                    *highest = percent.max(*highest);
                 }
             }
         }

@@ -49,6 +49,7 @@ use crate::limits::{Limit, Tenant};
 use crate::metrics::Stage;
 use crate::replica::leader::Session;
 use crate::share;
+use crate::top::{Cause, Trace};
 use crate::transport::budget::{Account, LongRequest};
 use crate::transport::channel::{Channel, Tls};
 use crate::transport::frame::Frame;
@@ -61,11 +62,13 @@ mod backlog;
 pub(crate) mod guard;
 pub(crate) mod pipeline;
 mod shared_listener;
+mod timing;
 
 use affinity::{Affinity, Reason};
 use authentication::Authentication;
 use guard::{Times, Transfer};
 use pipeline::Started;
+use timing::Timing;
 
 /// The state that the reader and the writer share.
 pub(crate) struct Connection<E: NetEnv> {
@@ -105,6 +108,7 @@ pub(crate) struct Connection<E: NetEnv> {
     /// Raised to 1 when the client has disconnected, which ends all waits on its behalf.
     left: Watch,
     times: Times,
+    timing: Timing,
     receiving: Transfer,
     sending: Transfer,
     /// The files of the response that is being sent.
@@ -156,13 +160,15 @@ struct Arrival {
     authentication: Authentication,
     counted: Option<Counted>,
     tls: Option<Tls>,
+    /// The software that its client has named.
+    software: String,
     /// Why another shard has sent it, and the bytes that that shard has read and not handled.
     moved: Option<(Reason, Vec<u8>)>,
 }
 
 /// Serves a connection until it ends. `pass` keeps the shard from stopping before that.
 async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, pass: Pass) {
-    let Arrival { authentication, counted, tls, moved } = arrival;
+    let Arrival { authentication, counted, tls, software, moved } = arrival;
     let channel = Channel::<E>::new(stream);
     channel.set_tls(tls);
     let account = shard.0.budget.account(Tenant::of_host(channel.socket.peer().ip()));
@@ -187,6 +193,7 @@ async fn serve<E: NetEnv>(shard: Shard<E>, stream: E::Stream, arrival: Arrival, 
         account,
         left: Watch::new(0),
         times: Times::new(shard.env().now()),
+        timing: Timing::new(shard.env().now(), software),
         receiving: Transfer::default(),
         sending: Transfer::default(),
         sent_files: RefCell::default(),
@@ -284,7 +291,7 @@ impl<E: NetEnv> Connection<E> {
             inbox.limit(authentication.frame_bytes_max(bytes_max));
             inbox.expect_bare_tokens(authentication.expects_bare_token());
             self.admit().await?;
-            let frame =
+            let (frame, mut arrival) =
                 self.next_frame(&mut inbox, stopping.as_mut()).await.map_err(|end| match end {
                     End::Frame(InboxError::TooLarge { len, .. }) if self.is_stranger.get() => {
                         End::Stranger(len)
@@ -300,17 +307,18 @@ impl<E: NetEnv> Connection<E> {
             if self.is_stream_misplaced(&mut affinity) {
                 return Err(End::Misplaced);
             }
-            if let Some(to) = self.better_shard(&mut affinity, &frame)
-                && let Some(detached) = Box::pin(self.detach_for(to.0)).await
-            {
-                self.move_to(to, detached, authentication, inbox.arrived_from(&frame));
-                return Ok(());
+            if let Some(to) = self.better_shard(&mut affinity, &frame) {
+                self.await_answers(self.started.value(), &mut arrival).await?;
+                if let Some(detached) = Box::pin(self.detach_for(to.0)).await {
+                    self.move_to(to, detached, authentication, inbox.arrived_from(&frame));
+                    return Ok(());
+                }
             }
-            let started = match self.start(&authentication, &frame).await {
+            let started = match self.start(&authentication, &frame, arrival).await {
                 Ok(started) => started,
                 Err(end) => {
                     let valid = pipeline::with_valid_body(&frame, end)?;
-                    Box::pin(self.start(&authentication, &valid)).await?
+                    Box::pin(self.start(&authentication, &valid, arrival)).await?
                 }
             };
             self.shard.0.spare.keep(frame);
@@ -356,7 +364,7 @@ impl<E: NetEnv> Connection<E> {
             if !full {
                 break;
             }
-            self.answered.reach(answered + 1).await.map_err(|_| End::Closed)?;
+            self.hold_reader(answered + 1).await?;
         }
         // Batches wait on their partition's shard. This is for the coordinators' records and for markers.
         for journal in self.shard.stores.journals() {
@@ -369,8 +377,8 @@ impl<E: NetEnv> Connection<E> {
         &self,
         inbox: &mut Inbox,
         mut stopping: Pin<&mut impl Future<Output = End>>,
-    ) -> Result<Frame, End> {
-        let (mut begun, mut overdraft) = (None, None);
+    ) -> Result<(Frame, Trace), End> {
+        let (mut begun, mut overdraft, mut arrival, mut has_read) = (None, None, None, false);
         let mut frame = loop {
             if let Some(frame) = inbox.take()? {
                 break frame;
@@ -379,11 +387,13 @@ impl<E: NetEnv> Connection<E> {
                 let now = self.shard.env().now();
                 self.times.active.set(now);
                 begun.get_or_insert(now);
+                self.time_arrival(&mut arrival, has_read, now);
             }
             let growth = inbox.growth();
             if growth > 0 && overdraft.is_none() && !self.has_room(growth) {
                 overdraft =
                     Box::pin(self.wait_for_room(growth, inbox.claimed().unwrap_or(0))).await?;
+                arrival.iter_mut().for_each(|it| it.lap(Cause::Queue, self.shard.env().now()));
             }
             inbox.reuse(&self.shard.0.spare);
             self.receiving.step(!inbox.is_empty());
@@ -393,6 +403,7 @@ impl<E: NetEnv> Connection<E> {
                 return Err(if inbox.is_empty() { End::Closed } else { InboxError::Half.into() });
             }
             inbox.filled(read);
+            has_read = true;
         };
         if let Some((_, Some(permit))) = overdraft {
             frame.keep(permit);
@@ -401,8 +412,10 @@ impl<E: NetEnv> Connection<E> {
         if let (Some(begun), [0, key @ (0 | 1), ..]) = (begun, &*frame) {
             self.shard.took(i16::from(*key), Stage::Receive, begun);
         }
-        self.times.arrived(self.shard.env().now());
-        Ok(frame)
+        let now = self.shard.env().now();
+        self.times.arrived(now);
+        self.time_arrival(&mut arrival, has_read, now);
+        Ok((frame, arrival.expect("it has just been timed")))
     }
 
     /// Whether a large request may grow by `bytes`. A follower's always may: the others may be waiting only for

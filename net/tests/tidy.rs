@@ -245,9 +245,8 @@ fn the_top_level_is_that_of_the_plan() {
 }
 
 /// The layers of `net::broker`; each uses only itself and those before it.
-const BROKER_LAYERS: [&str; 13] = [
+const BROKER_LAYERS: [&str; 12] = [
     "concurrency",
-    "id_map",
     "placement",
     "routes",
     "admission",

@@ -9,7 +9,8 @@ use super::{
     credentials, delegation_tokens, describe_configs, describe_groups, describe_topics,
     elect_leaders, features, find_coordinator, findings, group_offsets, groups, health, links,
     log_dirs, metadata, offsets, producers, quorum, reassignments, restore, share_fetch,
-    share_groups, share_offsets, share_peers, streams_groups, topics, transactions, txn_offsets,
+    share_groups, share_offsets, share_peers, streams_groups, top, topics, transactions,
+    txn_offsets,
 };
 use crate::broker::shard::Shard;
 use crate::env::NetEnv;
@@ -103,6 +104,7 @@ pub(crate) async fn dispatch<E: NetEnv>(
         10_104 => Box::pin(restore::list(shard, context, body)).await,
         10_105 => Box::pin(restore::restore(shard, context, body)).await,
         10_106 => Box::pin(restore::clean(shard, context, body)).await,
+        10_107 => Box::pin(top::describe(shard, context, body)).await,
         10_100 => links::describe(shard, context, body),
         10_101 => Box::pin(links::alter(shard, context, body)).await,
         _ => Err(body.error(DecodeErrorKind::UnsupportedVersion)),

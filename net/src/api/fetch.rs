@@ -6,6 +6,7 @@
 //! A consumer with a rack may read from a follower (`route`). Replication has a path of its own
 //! ([`crate::replica`]), so a client that claims to be a replica is refused.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};
 use crate::metrics::Stage;
+use crate::top::{Cause, Trace};
 use crate::transport::budget::{Account, SMALL_BYTES};
 
 mod response;
@@ -185,6 +187,7 @@ impl Fetch {
         account: &Arc<Account>,
         left: &Watch,
         kept: &KeptView<E>,
+        trace: &mut Trace,
     ) -> Outgoing {
         let planned = self.plan.and_then(|plan| Ok((plan, self.view(shard, plan, account, kept)?)));
         let (mut plan, mut view) = match planned {
@@ -197,6 +200,7 @@ impl Fetch {
         };
         let mut begun = shard.env().now();
         let arrived = begun;
+        trace.lap(Cause::Queue, begun);
         let reader = || Reader { tenant: self.terms.tenant, account: account.clone() };
         let mut view_memory = account.hold(0);
         let mut relayed: Option<Round> = None;
@@ -207,25 +211,34 @@ impl Fetch {
                     let (room, place) = self.room(shard, account).await;
                     if place.is_some() {
                         begun = shard.env().now();
+                        trace.lap(Cause::Queue, begun);
                     }
                     self.refresh(shard, client, &mut view, begun);
                     view_memory.resize(view.size());
                     let mut round = Round { reads: view.next_reads(), room, held: account.hold(0) };
                     if !round.reads.is_empty() {
                         round.held.resize(room);
-                        round.read_cached(shard, &view.ready_set).await;
+                        let cause =
+                            || if shard.routes.is_holding() { Cause::Move } else { Cause::Queue };
+                        shard
+                            .traced(trace, cause, pin!(round.read_cached(shard, &view.ready_set)))
+                            .await;
                     }
                     (round, place)
                 }
             };
-            if round.needs_grants() {
-                Box::pin(round.read_granted(shard, &reader())).await;
+            if let Some(id) = round.first_uncached() {
+                let (reader, from) = (reader(), trace.at());
+                let mut read = Box::pin(round.read_granted(shard, &reader));
+                shard.traced(trace, || shard.disk_of(id), read.as_mut()).await;
+                trace.name(id, trace.at().since(from));
             }
             let bytes = round.keep_within_room();
             let Round { reads, room, held } = round;
             drop((held, place));
             view.on_read(&reads);
             let now = shard.took(FetchRequest::KEY, Stage::Read, begun);
+            trace.lap(Cause::Handler, now);
             // As in Kafka, a short wait does not make a client miss the records of the bucket.
             let is_pending = |it: &SlotRead| it.part.read.as_ref().is_ok_and(|it| it.is_pending);
             let downloads = bytes == 0 && reads.iter().any(is_pending);
@@ -241,7 +254,10 @@ impl Fetch {
                 }
                 view.on_answered(&reads);
                 let to = (&self.header, &*client.listener.name);
-                let response = response::encode(shard, to, plan, &view, reads);
+                if let Some(read) = reads.iter().find(|read| read.part.bytes() > 0) {
+                    trace.name(read.spec.id, Duration::ZERO);
+                }
+                let response = response::encode(shard, to, plan, &view, reads, now);
                 kept.put(view);
                 return response;
             }
@@ -265,6 +281,11 @@ impl Fetch {
                 sleep_unless_left(shard, shard.env().now().after(pause).min(deadline), left).await;
             }
             begun = shard.took(FetchRequest::KEY, Stage::Parked, now);
+            if !downloads {
+                // It would have waited anyway.
+                trace.spent.forgive();
+            }
+            shard.waited(trace, if downloads { Cause::Bucket } else { Cause::Wish }, begun);
         }
     }
 

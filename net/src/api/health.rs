@@ -9,7 +9,8 @@ use engine::ids::{Offset, PartitionIndex, TopicPartition};
 use engine::log::repair::{ReplicaCopy, Unserved};
 use wire::health::{
     BucketFault, DamagedReplica, DescribeHealthRequest, DescribeHealthResponse, FINDINGS_MAX,
-    ReadReplicaRequest, ReadReplicaResponse, StartScrubRequest, StartScrubResponse, TierOfTopic,
+    HealthOfDir, LateFollower, ReadReplicaRequest, ReadReplicaResponse, StartScrubRequest,
+    StartScrubResponse, TierOfTopic,
 };
 use wire::{DecodeError, DecodeErrorKind, Encoded, ErrorCode, Reader};
 
@@ -87,18 +88,21 @@ pub(super) async fn describe<E: NetEnv>(
     let clock_jump_ms = steady.map_or(0, |it| wall.millis_since(it.limit(env.now(), wall)));
     let [produced_bytes, fetched_bytes] =
         shard.options().metrics.client_bytes().map(u64::cast_signed);
+    let late_dirs = shard.options().metrics.late_dirs();
+    let working = shard.stores.dirs.all.iter().enumerate().filter(|(_, dir)| !dir.has_failed());
+    let dirs = working.map(|(at, dir)| HealthOfDir {
+        late_percent: late_dirs.get(&at).map_or(0, |it| (*it).into()),
+        ..releases::of_dir(dir)
+    });
+    let late_followers = shard.options().metrics.late_followers().into_iter();
+    let late_followers =
+        late_followers.map(|(id, it)| LateFollower { broker_id: id.0, late_percent: it.into() });
     Ok(context.encode(&DescribeHealthResponse {
         error_code: ErrorCode::None,
         produced_bytes,
         fetched_bytes,
-        dirs: shard
-            .stores
-            .dirs
-            .all
-            .iter()
-            .filter(|dir| !dir.has_failed())
-            .map(releases::of_dir)
-            .collect(),
+        dirs: dirs.collect(),
+        late_followers: late_followers.collect(),
         damaged: damaged.take(usize::try_from(request.damaged_max).unwrap_or(0)).collect(),
         repairs: read(&health.repairs),
         repair_bytes: read(&health.repair_bytes),

@@ -25,11 +25,11 @@ use wire::{
 use super::admin;
 use super::context::RequestContext;
 use crate::broker::admission::queues::{Work, unless_left};
-use crate::broker::id_map::IdMap;
 use crate::broker::partitions::query::{Found, Point, Query, QueryResult};
 use crate::broker::shard::Shard;
 use crate::broker::{deadline, errors};
 use crate::env::NetEnv;
+use crate::id_map::IdMap;
 use crate::limits::Tenant;
 
 /// Converts a client's leader epoch; -1 means none.

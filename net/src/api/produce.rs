@@ -15,6 +15,7 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +50,7 @@ use crate::broker::shard::{Shard, forwarded};
 use crate::broker::{deadline, errors, topic_of};
 use crate::env::NetEnv;
 use crate::hosted::verification;
+use crate::top::{Cause, Trace};
 use crate::transport::budget::Account;
 use crate::transport::frame::Frame;
 
@@ -69,13 +71,15 @@ pub(crate) struct Produce<E: NetEnv> {
     own: Option<(Positions, Appended)>,
     /// The calls to other shards.
     calls: Vec<Sent<E>>,
+    /// The end of its last wait before those.
+    called_at: Instant,
 }
 
 type Entry = (i32, Option<Outcome>);
 type Positions = SmallVec<u32, 4>;
 
 /// A call to another shard: the positions of its outcomes, and the pending reply.
-type Sent<E> = (Positions, Awaited<E, Vec<Outcome>>);
+type Sent<E> = (Positions, Awaited<E, forwarded::Outcomes>);
 
 struct Topic {
     /// `None`: the request has its id instead.
@@ -196,6 +200,7 @@ pub(crate) async fn start<E: NetEnv>(
     account: &Arc<Account>,
     frame: &Frame,
     request: &ProduceRequest<'_>,
+    trace: &mut Trace,
 ) -> Produce<E> {
     let RequestContext { version, correlation_id, .. } = context;
     let acks = match request.acks {
@@ -216,6 +221,7 @@ pub(crate) async fn start<E: NetEnv>(
         received_at: context.begun_at,
         bytes: frame.len(),
         calls: Vec::new(),
+        called_at: context.begun_at,
     };
     let routed = shard.routes.version();
     let mut shares = produce.resolve(shard, context, frame, request);
@@ -232,15 +238,17 @@ pub(crate) async fn start<E: NetEnv>(
         produce.drop_refused(&mut shares);
     }
     if let Some(Share { parts, .. }) = shares.iter().find(|it| it.owner == shard.index) {
-        append::open_all(shard.partitions(), parts.iter().map(|part| part.id)).await;
+        append::open_all(shard.partitions(), parts.iter().map(|part| part.id), trace).await;
     }
     if let Some(id) = request.transactional_id {
         Box::pin(produce.verify(shard, context, id, frame, &mut shares)).await;
     }
     let ids = shares.iter().flat_map(|share| &share.parts).map(|part| part.id);
-    let mut lease = shard.routes.lease(Use::Write, ids).await;
+    ids.clone().take(1).for_each(|first| trace.name(first, Duration::ZERO));
+    let mut lease =
+        shard.traced(trace, || Cause::Move, pin!(shard.routes.lease(Use::Write, ids))).await;
     if shard.routes.version() != routed {
-        shares = Box::pin(regroup(shard, shares)).await;
+        shares = Box::pin(regroup(shard, shares, trace)).await;
     }
     if is_active(TransferMutant::LeaseStaysBehind) {
         lease = Lease::default();
@@ -258,6 +266,7 @@ pub(crate) async fn start<E: NetEnv>(
         _lease: lease.clone(),
     };
     let mut own = None;
+    produce.called_at = trace.at();
     for Share { owner, positions, parts } in shares {
         let call = call(parts);
         if owner == shard.index {
@@ -268,13 +277,13 @@ pub(crate) async fn start<E: NetEnv>(
         }
     }
     if let Some((positions, appending)) = own {
-        produce.own = Some((positions, appending.finish(shard.partitions()).await));
+        produce.own = Some((positions, appending.finish(shard.partitions(), trace).await));
     }
     produce
 }
 
 /// Sorts the batches anew, because partitions have moved to other shards while the request waited.
-async fn regroup<E: NetEnv>(shard: &Shard<E>, before: Shares) -> Shares {
+async fn regroup<E: NetEnv>(shard: &Shard<E>, before: Shares, trace: &mut Trace) -> Shares {
     let mut shares = Shares::new();
     for (position, part) in before.into_iter().flat_map(|it| it.positions.into_iter().zip(it.parts))
     {
@@ -283,7 +292,7 @@ async fn regroup<E: NetEnv>(shard: &Shard<E>, before: Shares) -> Shares {
         share.parts.push(part);
     }
     if let Some(Share { parts, .. }) = shares.iter().find(|it| it.owner == shard.index) {
-        append::open_all(shard.partitions(), parts.iter().map(|part| part.id)).await;
+        append::open_all(shard.partitions(), parts.iter().map(|part| part.id), trace).await;
     }
     shares
 }
@@ -301,8 +310,19 @@ const DENIED: &str = "the client may not write to this topic, or not with this t
 impl<E: NetEnv> Produce<E> {
     /// Whether [`Produce::finish`] has nothing to wait for.
     pub(crate) fn is_ready(&self) -> bool {
-        let mut tickets = self.own.iter().flat_map(|(_, appended)| appended.0.iter().flatten());
+        let mut tickets =
+            self.own.iter().flat_map(|(_, appended)| appended.tickets.iter().flatten());
         tickets.all(Ticket::is_done) && self.calls.iter().all(|(_, call)| call.is_answered())
+    }
+
+    /// Its ack mode.
+    pub(crate) fn acks(&self) -> Acks {
+        self.acks
+    }
+
+    /// The number of its batches.
+    pub(crate) fn batches(&self) -> usize {
+        self.entries.len()
     }
 
     /// About how many bytes it takes while it waits.
@@ -464,18 +484,18 @@ impl<E: NetEnv> Produce<E> {
         shard: &Shard<E>,
         listener: &str,
         refusals: &RefCell<Refusals>,
+        trace: &mut Trace,
     ) -> Result<Option<Encoded>, ErrorCode> {
-        let deadline = self.timeout.map(|timeout| shard.env().now().after(timeout));
         if let Some((positions, appended)) = self.own.take() {
-            for (at, ticket) in positions.into_iter().zip(appended.0) {
-                self.entries[at as usize].1 =
-                    Some(append::outcome_of(shard, ticket, deadline).await);
-            }
+            let deadline = self.timeout.map(|timeout| trace.at().after(timeout));
+            let (mut positions, entries) = (positions.into_iter(), &mut self.entries);
+            let tell = |outcome| {
+                entries[positions.next().expect("each batch has one") as usize].1 = Some(outcome);
+            };
+            appended.done(shard.partitions(), deadline, trace, tell).await;
         }
-        for (positions, call) in std::mem::take(&mut self.calls) {
-            for (at, outcome) in positions.into_iter().zip(call.answer().await) {
-                self.entries[at as usize].1 = Some(outcome);
-            }
+        if !self.calls.is_empty() {
+            self.await_calls(shard, trace).await;
         }
         let image = shard.image();
         if !is_active(Mutant::RefusalsForgotten) {
@@ -490,6 +510,27 @@ impl<E: NetEnv> Produce<E> {
             );
         }
         self.encode(Leaders::new(&image, listener).told_by(shard.options().me))
+    }
+
+    /// Takes the outcomes from the other shards. The wait for them has the causes of the slowest one's time. The time that it does
+    /// not explain has passed in the queues of both shards.
+    async fn await_calls(&mut self, shard: &Shard<E>, trace: &mut Trace) {
+        let mut slowest = Trace::default();
+        for (positions, call) in std::mem::take(&mut self.calls) {
+            let (outcomes, there) = call.answer().await;
+            for (at, outcome) in positions.into_iter().zip(outcomes) {
+                self.entries[at as usize].1 = Some(outcome);
+            }
+            if there.spent.total_micros() >= slowest.spent.total_micros() {
+                slowest = there;
+            }
+        }
+        let (now, mut spent) = (shard.env().now(), slowest.spent);
+        let queued =
+            (now.since(self.called_at).as_micros() as u64).saturating_sub(spent.total_micros());
+        spent.charge(Cause::Queue, u32::try_from(queued).unwrap_or(u32::MAX));
+        trace.follow(&spent, now);
+        trace.name_after(&slowest);
     }
 
     fn share_refusals(&mut self, refusals: &mut Refusals) {

@@ -54,11 +54,10 @@ pub(crate) fn own(
 }
 
 pub(super) fn of_dir(dir: &LogDir) -> HealthOfDir<'static> {
-    let path = std::path::absolute(&dir.path).unwrap_or_else(|_| dir.path.clone());
     let health = dir.health().clone();
     let scrub = health.scrub.unwrap_or_default();
     HealthOfDir {
-        path: path.to_string_lossy().into_owned().into(),
+        path: dir.shown_path().into(),
         state: health.state.name().into(),
         stalled_ms: health.stalled_for.as_millis() as i64,
         probe_us: health.probe_time.map_or(-1, |it| it.as_micros() as i64),
@@ -71,6 +70,7 @@ pub(super) fn of_dir(dir: &LogDir) -> HealthOfDir<'static> {
         busy_percent: health.disk_use.map_or(-1, |it| it.busy_percent.into()),
         appended_rate: health.disk_use.map_or(0, |it| it.appended_rate.cast_signed()),
         written_rate: health.disk_use.map_or(0, |it| it.written_rate.cast_signed()),
+        late_percent: 0,
     }
 }
 

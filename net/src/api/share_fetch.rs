@@ -383,9 +383,7 @@ fn encode<E: NetEnv>(
         };
         match fetched {
             Some(Ok(Lent { ranges, pieces, bytes, .. })) => {
-                shard.partitions().traffic.borrow_mut().entry(id.topic).or_default().bytes_out +=
-                    bytes as u64;
-                engine::histogram::raise(&shard.metrics().fetched_bytes, bytes as u64);
+                shard.partitions().count_fetched(id, bytes, shard.env().now());
                 partition.records =
                     Some(Records::Elsewhere { slot: records.len() as u32, len: bytes });
                 partition.acquired_records = ranges.into_iter().map(range).collect();

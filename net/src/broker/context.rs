@@ -33,6 +33,7 @@ use crate::broker::storage::log_dirs::Stores;
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};
 use crate::metrics::{ShardMetrics, Stage};
+use crate::top::{Cause, Top, Trace};
 
 /// Sends a request to the controller.
 pub type Control = Box<dyn Fn(Request) -> Pin<Box<dyn Future<Output = Option<Reply>>>>>;
@@ -120,6 +121,8 @@ pub struct ShardContext<E: NetEnv> {
     pub(crate) usage: Rc<ShardUsage<E>>,
     /// The `request_percentage` that pays for the present poll: see [`ShardContext::metered`].
     pub(crate) meter: Cell<Option<Meter>>,
+    /// Its busiest clients and slowest requests.
+    pub(crate) top: Top,
     /// The state of higher modules: [`ShardContext::state`].
     states: [OnceCell<Box<dyn Any>>; STATES_MAX],
 }
@@ -160,6 +163,7 @@ impl<E: NetEnv> ShardContext<E> {
             stores,
             queues: Queues::default(),
             meter: Cell::default(),
+            top: Top::default(),
             states: Default::default(),
         }
     }
@@ -191,6 +195,42 @@ impl<E: NetEnv> ShardContext<E> {
         let now = self.env().now();
         self.metrics().took(api, stage, now.since(since));
         now
+    }
+
+    /// Ends a request's wait for a cause. See [`Trace::wait`] for the result.
+    #[inline]
+    pub(crate) fn waited(&self, trace: &mut Trace, cause: Cause, now: Instant) -> Instant {
+        trace.wait(cause, self.env.busy_since(now), now)
+    }
+
+    /// Runs a step of a request. If it has to wait, the time from then on goes to the `cause` that is found at that moment.
+    /// Otherwise no clock is read.
+    #[inline]
+    pub(crate) async fn traced<T>(
+        &self,
+        trace: &mut Trace,
+        cause: impl Fn() -> Cause,
+        mut step: Pin<&mut impl Future<Output = T>>,
+    ) -> T {
+        let mut awaited = None;
+        future::poll_fn(|cx| {
+            let polled = step.as_mut().poll(cx);
+            match (polled.is_ready(), awaited) {
+                (true, Some(cause)) => _ = self.waited(trace, cause, self.env.now()),
+                (false, None) => {
+                    trace.lap(Cause::Handler, self.env.now());
+                    awaited = Some(cause());
+                }
+                _ => {}
+            }
+            polled
+        })
+        .await
+    }
+
+    /// The disk of a partition, as the cause of a wait.
+    pub(crate) fn disk_of(&self, id: TopicPartition) -> Cause {
+        Cause::Disk(self.stores.place(id).unwrap_or(0) as u16)
     }
 
     /// Notes that a limit has refused or delayed a tenant.

@@ -272,6 +272,20 @@ impl<E: NetEnv> Partitions<E> {
         self.places.borrow().opened(id).is_some()
     }
 
+    /// Counts the traffic of clients with a partition, for its topic's metrics and for the busiest partitions.
+    #[inline]
+    pub(crate) fn count(&self, id: TopicPartition, counts: Traffic, now: Instant) {
+        *self.traffic.borrow_mut().entry(id.topic).or_default() += counts;
+        self.cx.top.count_partition(id, counts, now);
+    }
+
+    /// Counts the bytes of batches that are sent to a consumer.
+    #[inline]
+    pub(crate) fn count_fetched(&self, id: TopicPartition, bytes: usize, now: Instant) {
+        engine::histogram::raise(&self.cx.metrics().fetched_bytes, bytes as u64);
+        self.count(id, Traffic { bytes_out: bytes as u64, ..Traffic::default() }, now);
+    }
+
     /// Begins to [load](Partition::prefetch) the open ones, each for an append of so many bytes or a read.
     pub(crate) fn prefetch(&self, all: impl Iterator<Item = (TopicPartition, usize)>) {
         let places = self.places.borrow();

@@ -14,8 +14,8 @@ use engine::ids::{TopicId, TopicPartition};
 use engine::wait::Watch;
 use smallvec::SmallVec;
 
-use crate::broker::id_map::IdMap;
 use crate::broker::placement::Placement;
+use crate::id_map::IdMap;
 
 /// The list of leases is cleared of those that have ended when it has doubled, and is at least so long.
 const SWEEP_LEN_MIN: usize = 32;
@@ -79,6 +79,11 @@ impl Routes {
 
     pub(crate) fn is_fixed(&self) -> bool {
         self.fixed.is_some()
+    }
+
+    /// Whether some partitions are on their way to other shards.
+    pub(crate) fn is_holding(&self) -> bool {
+        self.hold.borrow().is_some()
     }
 
     pub(crate) fn width(&self) -> usize {

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use coordinator::quorum::Status;
 use engine::ids::{BrokerId, TopicId};
 
+pub use crate::top::Traffic;
+
 /// One shard's figures.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
@@ -25,15 +27,4 @@ pub struct Survey {
     pub follower_lag: BTreeMap<BrokerId, u64>,
     /// On shard 0 of a controller: the quorum.
     pub quorum: Option<Status>,
-}
-
-/// The traffic of clients with one topic since the start.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Traffic {
-    /// Records appended.
-    pub records_in: u64,
-    /// Bytes of the batches appended.
-    pub bytes_in: u64,
-    /// Bytes of the batches sent to consumers.
-    pub bytes_out: u64,
 }

@@ -37,6 +37,7 @@ use crate::broker::routes::Use;
 use crate::broker::shard::ready_set::{RESCAN_EVERY, ReadySet, Urgency, Watcher};
 use crate::broker::shard::{Shard, handover};
 use crate::env::NetEnv;
+use crate::top::Cause;
 
 /// How long a new high watermark waits for batches to travel with, at most twice. No client waits for it: a follower needs
 /// it for retention, compaction and a later leadership. Streams with 40 batches a second never send it alone.
@@ -231,7 +232,9 @@ pub(crate) fn validate<E: NetEnv>(
     shard: &Shard<E>,
     fetches: &[ReplicaFetch],
 ) -> Vec<Result<LogMatch, FetchFault>> {
-    let image = shard.image();
+    let (image, now) = (shard.image(), shard.env().now());
+    // A promise may have come while this shard was busy.
+    let promised_by = shard.env().busy_since(now);
     let validate = |fetch: &ReplicaFetch| {
         let known = image.broker(fetch.replica).map(|broker| broker.epoch);
         // It belongs to a copy of this cluster that advertises this broker's address.
@@ -241,6 +244,10 @@ pub(crate) fn validate<E: NetEnv>(
             return Err(FetchFault::NotReplica);
         }
         let partition = shard.partitions().opened(fetch.part.id).ok_or(FetchFault::NotLeader)?;
+        if let Some(since) = partition.behind_since(fetch.replica) {
+            let follower = Cause::Follower(fetch.replica);
+            shard.top.lateness.borrow_mut().on_wait(follower, since, promised_by);
+        }
         partition.on_replica_fetch(fetch)
     };
     let mut verdicts = Vec::with_capacity(fetches.len());

@@ -194,7 +194,13 @@ impl<E: NetEnv> Acceptor<E> {
         let (shard, options, peer) = (self.shard.clone(), self.shard.options(), stream.peer());
         let Some(pass) = shard.phase.gate.enter() else { return };
         let authentication = Authentication::new(&options.security, &self.name, role, peer);
-        let arrival = Arrival { authentication, counted: Some(counted), tls: None, moved: None };
+        let arrival = Arrival {
+            authentication,
+            counted: Some(counted),
+            tls: None,
+            software: String::new(),
+            moved: None,
+        };
         self.shard.env().spawn(Queue::Request, async move {
             if !delay.is_zero() {
                 shard.env().sleep_until(shard.env().now().after(delay)).await;

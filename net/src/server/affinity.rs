@@ -203,14 +203,13 @@ impl<E: NetEnv> Connection<E> {
         shard.index >= shard.routes.width() || owner.is_some_and(|owner| owner != shard.index)
     }
 
-    /// Waits until all started requests are answered, and duplicates the socket for shard `to`. `None`: the
-    /// connection has to stay.
+    /// Duplicates the socket for shard `to`, once all started requests are answered. `None`: the connection has to stay.
     pub(super) async fn detach_for(&self, to: usize) -> Option<<E::Stream as Stream>::Detached> {
         let has_room = |shard: &Shard<E>| {
             shard.0.budget.left() > shard.0.budget.bytes_max() / 2
                 && shard.phase.stopping.value() == 0
         };
-        self.answered.reach(self.started.value()).await.ok()?;
+        debug_assert_eq!(self.answered.value(), self.started.value());
         self.flush().await.ok()?;
         let has_refusals = !self.refusals.borrow().is_empty();
         if has_refusals || !self.shard.call_now(to, has_room).answer().await {
@@ -230,7 +229,8 @@ impl<E: NetEnv> Connection<E> {
         self.has_moved.set(true);
         self.shard.connections().leave(self);
         let (counted, tls) = (self.counted.take(), self.channel.set_tls(None));
-        let arrival = Arrival { authentication, counted, tls, moved: Some((reason, unhandled)) };
+        let (software, moved) = (self.timing.software.take(), Some((reason, unhandled)));
+        let arrival = Arrival { authentication, counted, tls, software, moved };
         self.shard.call_now(to, move |shard| take_over(shard, detached, arrival));
     }
 }

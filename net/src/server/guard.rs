@@ -77,6 +77,7 @@ impl<E: NetEnv> Connections<E> {
 
     pub(super) fn leave(&self, connection: &Connection<E>) {
         self.open.borrow_mut().remove(&connection.number);
+        connection.end_tally();
     }
 
     /// The queue of a listener's TLS handshakes. A flood of clients does not delay a follower's.
@@ -175,6 +176,7 @@ impl<E: NetEnv> Connection<E> {
     /// Detects a client that has left or stopped reading, if no response went out since the last
     /// check.
     fn look(&self, now: Instant) {
+        self.collect_tally(now);
         if self.is_stranger.get() && now.after(EVERY).since(self.times.opened) > STRANGER_TIME_MAX {
             return self.end("its client did not authenticate in time");
         }
@@ -227,6 +229,7 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
             close_stalled(&shard, &all);
         }
         shard.metrics().has(all.len(), budget.held());
+        shard.metrics().finds_late(shard.top.lateness.borrow_mut().percents(shard.env().now()));
         if shard.index == 0 {
             let (metrics, clients) = (&shard.options().metrics, &shard.options().pools.clients);
             metrics.limits.set_usage(Limit::Connections, clients.held(), clients.capacity());
@@ -240,6 +243,7 @@ pub(crate) async fn run<E: NetEnv>(shard: Shard<E>) {
             tracing::warn!(untold, "more connections were closed because of client errors");
         }
         if shard.is_parked() && all.is_empty() && connections.open.borrow().is_empty() {
+            shard.metrics().finds_late(Vec::new());
             let entered = connections.entered.reach(connections.entered.value() + 1);
             future::or(shard.unparked(), async { _ = entered.await }).await;
         }

@@ -8,7 +8,7 @@
 //! | queue | `enter` | lets few costly requests run at once: [`crate::broker::admission::queues`] |
 //! | authorize, handle | `start`, `write_all` | the handler checks each resource ([`crate::api::authorizer`]) and does the work |
 //! | encode | `seal` | charges the response, and sets its throttle time |
-//! | measure | `send` | writes the response, and records its times and bytes |
+//! | measure | `send` | writes the response, and records its times and bytes: [`super::timing`] |
 //!
 //! The quota comes before the authorizer, so that denied requests count, too.
 //!
@@ -34,6 +34,7 @@ use wire::share_fetch::ShareFetchRequest;
 use wire::{DecodeErrorKind, HeaderError, Message, Outgoing, Reader, RequestHeader, lossy};
 
 use super::authentication::{Authentication, Intercepted, WIPED_FRAME_BYTES_MAX};
+use super::timing::Timed;
 use super::{Connection, End};
 use crate::api::admin::BODY_BYTES_MAX;
 use crate::api::context::{Client, Policy, RequestContext, Role};
@@ -48,6 +49,7 @@ use crate::env::{NetEnv, Stream};
 use crate::metrics::Stage;
 use crate::replica;
 use crate::replica::leader::{ReplicaRequest, Session};
+use crate::top::{Cause, ClientCounts, Trace};
 use crate::transport::budget::{Held, SMALL_BYTES};
 use crate::transport::frame::Frame;
 use crate::transport::inbox::Inbox;
@@ -96,6 +98,7 @@ pub(super) struct Started<E: NetEnv> {
     quotas: Quotas,
     /// The end of the session in which it came.
     expires_at: Option<Instant>,
+    timed: Timed,
 }
 
 impl<E: NetEnv> Started<E> {
@@ -173,7 +176,9 @@ impl<E: NetEnv> Connection<E> {
             }
         };
         let response = Answers::from_iter(response.map(Outgoing::from));
-        self.send(SaslAuthenticateRequest::KEY, env.now(), response).boxed_local().await?;
+        self.send(SaslAuthenticateRequest::KEY, &mut Trace::new(env.now()), response)
+            .boxed_local()
+            .await?;
         outcome
     }
 
@@ -182,6 +187,7 @@ impl<E: NetEnv> Connection<E> {
         &self,
         authentication: &Authentication,
         frame: &Frame,
+        arrival: Trace,
     ) -> Result<Started<E>, End> {
         let (client, expires_at) = (authentication.client(), authentication.expires_at());
         let (shard, received_at) = (&self.shard, self.times.asked.get());
@@ -189,45 +195,60 @@ impl<E: NetEnv> Connection<E> {
         let header = self.decode_header(&mut body)?;
         let (key, version) = (header.api.key, header.version);
         let malformed = |error| End::Body { api: header.api.name, error };
+        let mut stage = Trace::new(arrival.at());
+        let mut counts =
+            ClientCounts { requests: 1, bytes_in: frame.len() as u64, ..ClientCounts::default() };
         if key == ProduceRequest::KEY {
-            self.answered.reach(self.last_other.get()).await.map_err(|_| End::Closed)?;
+            self.await_answers(self.last_other.get(), &mut stage).await?;
             // Not after the waits below: the client cannot avoid those, and with acks=0 would lose its batch.
             self.check_session(expires_at)?;
         } else if body.remaining() > BODY_BYTES_MAX {
             return Err(malformed(body.error(DecodeErrorKind::CountTooLarge)));
         }
-        let quotas = self.throttle(&header, client, frame.len()).await?;
+        let quotas = self.throttle(&header, client, &mut stage, &mut counts).await?;
         let policy = Policy::of(shard);
         let context = RequestContext::new(&header, client, &policy, received_at);
-        let handle = pin!(async {
+        let handle = async {
             Ok::<_, End>(match key {
                 ProduceRequest::KEY => {
                     let request = ProduceRequest::decode(&mut body, version).map_err(malformed)?;
-                    let mut memory = self.reserve(client, body.weight()).await?;
-                    let produce =
-                        produce::start(shard, context, self.number, &self.account, frame, &request)
-                            .await;
+                    let mut memory = self.reserve(client, body.weight(), &mut stage).await?;
+                    let produce = produce::start(
+                        shard,
+                        context,
+                        self.number,
+                        &self.account,
+                        frame,
+                        &request,
+                        &mut stage,
+                    )
+                    .await;
                     memory.held.resize(produce.size());
+                    (counts.batches, counts.batch_bytes) =
+                        (produce.batches() as u64, counts.bytes_in);
                     Pending::Produce(produce, memory)
                 }
                 FetchRequest::KEY => {
                     let request = FetchRequest::decode(&mut body, version).map_err(malformed)?;
-                    let memory = self.reserve(client, body.weight()).await?;
+                    let memory = self.reserve(client, body.weight(), &mut stage).await?;
                     self.start_fetch(context, client, &request, memory).await
                 }
                 _ => {
+                    self.note_software(&header, body.clone());
                     self.last_other.set(self.started.value() + 1);
                     Pending::Other(frame.clone(), client.clone())
                 }
             })
-        });
-        let pending = self.shard.metered(quotas.time(), handle).await?;
+        };
+        let pending = self.shard.metered(quotas.time(), pin!(handle)).await?;
         shard.metrics().received(frame.len());
         let since = match pending {
             Pending::Other(..) => received_at,
             _ => shard.took(key, Stage::Local, received_at),
         };
-        Ok(Started { pending, key, since, quotas, expires_at })
+        stage.lap(Cause::Handler, since);
+        let timed = self.timed((&header, client), arrival, &stage, counts);
+        Ok(Started { pending, key, since, quotas, expires_at, timed })
     }
 
     /// Only other brokers may call the private APIs.
@@ -249,23 +270,30 @@ impl<E: NetEnv> Connection<E> {
 
     /// Counts the memory of a request with so many entries. A wide one takes up to twenty times
     /// its frame, and many may be half started at once. So only few exceed the budget.
-    async fn reserve(&self, client: &Client, entries: usize) -> Result<Memory, End> {
+    async fn reserve(
+        &self,
+        client: &Client,
+        entries: usize,
+        stage: &mut Trace,
+    ) -> Result<Memory, End> {
         let is_wide = entries > NARROW_ENTRIES_MAX && !self.is_peer.get();
         let bytes = if is_wide { entries * ENTRY_BYTES } else { 0 };
         let fits = || bytes == 0 || bytes <= self.account.left();
         let mut place = None;
         if !fits() {
             place = Some(Box::new(Box::pin(self.enter(client, Work::Wide)).await?));
+            stage.lap(Cause::Queue, self.shard.env().now());
         }
         Ok(Memory { _overdrawn: place.filter(|_| !fits()), held: self.account.hold(bytes) })
     }
 
-    /// Waits until the client's earlier requests are paid off, and charges the `bytes` to a produce quota.
+    /// Waits until the client's earlier requests are paid off, and charges its bytes to a produce quota.
     async fn throttle(
         &self,
         header: &RequestHeader<'_>,
         client: &Client,
-        bytes: usize,
+        stage: &mut Trace,
+        counts: &mut ClientCounts,
     ) -> Result<Quotas, End> {
         let env = self.shard.env();
         let current = || {
@@ -279,7 +307,7 @@ impl<E: NetEnv> Connection<E> {
         }
         if header.api.key != ProduceRequest::KEY {
             // Those ahead are charged only when they run, so a pipeline of them would pass for free.
-            self.answered.reach(self.started.value()).await.map_err(|_| End::Closed)?;
+            self.await_answers(self.started.value(), stage).await?;
         }
         let until = env.now().after(quotas.delay(&*self.shard.usage, env.now()));
         while env.now() < until && current() == quotas && self.shard.phase.stopping.value() == 0 {
@@ -295,10 +323,12 @@ impl<E: NetEnv> Connection<E> {
                 &self.shard.metrics().throttles.held_micros,
                 step.as_micros() as u64,
             );
+            let (from, to) = (stage.at(), self.shard.waited(stage, Cause::Quota, env.now()));
+            counts.throttled_micros += self.timing.on_throttled(from, to);
         }
         self.times.arrived(env.now());
         let quotas = current();
-        quotas.charge(&*self.shard.usage, Kind::Produce, bytes, env.now());
+        quotas.charge(&*self.shard.usage, Kind::Produce, counts.bytes_in as usize, env.now());
         Ok(quotas)
     }
 
@@ -344,31 +374,40 @@ impl<E: NetEnv> Connection<E> {
         let shard = &self.shard;
         while self.started.reach(self.answered.value() + 1).await.is_ok() {
             let next = self.queue.borrow_mut().pop_front();
-            let Started { pending, key, mut since, quotas, expires_at } =
+            let Started { pending, key, mut since, quotas, expires_at, mut timed } =
                 next.expect("a started request is queued");
             self.tenant.get().adopt_task(shard.env());
             if matches!(pending, Pending::Fetch(..) | Pending::Other(..)) {
                 self.check_session(expires_at)?;
             }
+            if let Pending::Produce(..) = pending {
+                let first = Started { pending, key, since, quotas, expires_at, timed };
+                let count = self.answer_produces(first).await?;
+                self.answered.raise(self.answered.value() + count);
+                continue;
+            }
+            let mut stage = self.timing.begin_turn(&mut timed);
             let response = match pending {
-                Pending::Produce(..) => {
-                    let first = Started { pending, key, since, quotas, expires_at };
-                    let count = self.answer_produces(first).await?;
-                    self.answered.raise(self.answered.value() + count);
-                    continue;
-                }
+                Pending::Produce(..) => unreachable!("it has been answered"),
                 Pending::Fetch(mut fetch, _held, client) => {
                     if let Some(at) = expires_at {
                         fetch.limit_wait(at.after(EXPIRED_WAIT_MAX).since(shard.env().now()));
                     }
-                    let finish =
-                        pin!(fetch.serve(shard, &client, &self.account, &self.left, &self.view));
+                    let finish = pin!(fetch.serve(
+                        shard,
+                        &client,
+                        &self.account,
+                        &self.left,
+                        &self.view,
+                        &mut stage
+                    ));
                     Some(self.shard.metered(quotas.time(), finish).await)
                 }
                 Pending::Replica(request) => Some(request.finish(shard).await),
                 Pending::Other(frame, client) => {
                     // Boxed, or the state of all other APIs would be part of every connection.
-                    let mut handle = self.handle_lossily(&client, frame, expires_at).boxed_local();
+                    let mut handle =
+                        self.handle_lossily(&client, frame, expires_at, &mut stage).boxed_local();
                     since = shard.took(key, Stage::Local, since);
                     self.shard.metered(quotas.time(), handle.as_mut()).await?
                 }
@@ -378,8 +417,11 @@ impl<E: NetEnv> Connection<E> {
                 return Err(End::NoRoom(response.len()));
             }
             let ready = shard.took(key, Stage::Remote, since);
-            let response = response.map(|response| self.seal(response, &quotas, ready));
-            self.send(key, ready, Answers::from_iter(response)).await?;
+            stage.lap(Cause::Handler, ready);
+            let response = response.map(|response| self.seal(response, &quotas, ready, &mut timed));
+            let sent = self.send(key, &mut stage, Answers::from_iter(response)).await;
+            self.on_answered(key, timed, &stage);
+            sent?;
             self.answered.raise(self.answered.value() + 1);
         }
         Ok(())
@@ -388,33 +430,47 @@ impl<E: NetEnv> Connection<E> {
     /// Answers a Produce, and with the same write the ready ones behind it. Returns their number.
     pub(super) async fn answer_produces(&self, first: Started<E>) -> Result<u64, End> {
         let (mut responses, mut bytes, mut count) = (Answers::new(), 0, 0);
-        let (key, mut ready, mut next) = (first.key, first.since, Some(first));
-        let mut ended = Ok(());
+        let (key, mut next, mut ended) = (first.key, Some(first), Ok(()));
         while let Some(Started {
-            pending: Pending::Produce(produce, _held), since, quotas, ..
+            pending: Pending::Produce(produce, held),
+            since,
+            quotas,
+            mut timed,
+            ..
         }) = next.take()
         {
-            let finished = produce.finish(&self.shard, &self.listener.name, &self.refusals).await;
-            (ready, count) = (self.shard.took(key, Stage::Remote, since), count + 1);
+            let (shard, acks) = (&self.shard, produce.acks());
+            let mut stage = self.timing.begin_turn(&mut timed);
+            let finished =
+                produce.finish(shard, &self.listener.name, &self.refusals, &mut stage).await;
+            let ready = shard.took(key, Stage::Remote, since);
+            shard.waited(&mut stage, Cause::Handler, ready);
+            drop(held);
+            count += 1;
             match finished {
                 Ok(Some(response)) if !self.takes(response.len()) => {
                     ended = Err(End::NoRoom(response.len()))
                 }
                 Ok(Some(response)) => {
                     bytes += response.len();
-                    responses.push(self.seal(response.into(), &quotas, ready));
+                    responses.push(self.seal(response.into(), &quotas, ready, &mut timed));
                 }
                 Ok(None) => {}
                 Err(code) => {
-                    self.shard.metrics().failed(key, code);
+                    shard.metrics().failed(key, code);
                     ended = Err(End::Unacknowledged(code));
                 }
             }
             if ended.is_ok() && bytes < TOGETHER_BYTES_MAX {
                 next = self.queue.borrow_mut().pop_front_if(|next| next.is_ready());
             }
+            if next.is_none() {
+                // The write counts for the last of them.
+                ended = self.send(key, &mut stage, std::mem::take(&mut responses)).await.and(ended);
+            }
+            let spent = self.on_answered(key, timed, &stage);
+            shard.top.composition.borrow_mut().count(acks, &spent);
         }
-        self.send(key, ready, responses).await?;
         ended.map(|()| count)
     }
 
@@ -424,10 +480,11 @@ impl<E: NetEnv> Connection<E> {
         client: &Client,
         mut frame: Frame,
         expires_at: Option<Instant>,
+        stage: &mut Trace,
     ) -> Result<Option<Outgoing>, End> {
         let mut is_first = true;
         loop {
-            match self.handle(client, &frame, expires_at).await {
+            match self.handle(client, &frame, expires_at, stage).await {
                 Err(end) if std::mem::take(&mut is_first) => frame = with_valid_body(&frame, end)?,
                 handled => return handled,
             }
@@ -440,6 +497,7 @@ impl<E: NetEnv> Connection<E> {
         client: &Client,
         frame: &Frame,
         expires_at: Option<Instant>,
+        stage: &mut Trace,
     ) -> Result<Option<Outgoing>, End> {
         let mut body = Reader::of_request(frame);
         let header = self.decode_header(&mut body)?;
@@ -458,6 +516,12 @@ impl<E: NetEnv> Connection<E> {
         };
         let policy = Policy::of(&self.shard);
         let context = RequestContext::new(&header, client, &policy, self.shard.env().now());
+        let (before, during) = match handling {
+            Handling::Decides => (Cause::Controller, Cause::Controller),
+            Handling::Waits => (Cause::Queue, Cause::Wish),
+            Handling::Plain | Handling::Gathers => (Cause::Queue, Cause::Handler),
+        };
+        stage.lap(before, context.begun_at);
         let handled = async {
             if key == ShareFetchRequest::KEY {
                 let wait_ends = expires_at.map(|at| at.after(EXPIRED_WAIT_MAX));
@@ -476,6 +540,7 @@ impl<E: NetEnv> Connection<E> {
             None
         };
         let response = future::or(handled, left).await.transpose();
+        stage.lap(during, self.shard.env().now());
         response.map_err(|error| End::Body { api: header.api.name, error })
     }
 
@@ -511,7 +576,13 @@ impl<E: NetEnv> Connection<E> {
     }
 
     /// Charges the bytes of a Fetch response, and tells the client how long to pause.
-    fn seal(&self, mut response: Outgoing, quotas: &Quotas, now: Instant) -> Outgoing {
+    fn seal(
+        &self,
+        mut response: Outgoing,
+        quotas: &Quotas,
+        now: Instant,
+        timed: &mut Timed,
+    ) -> Outgoing {
         let usage = &*self.shard.usage;
         quotas.charge(usage, Kind::Fetch, response.len(), now);
         let pause = match quotas.is_of_mutations() {
@@ -522,6 +593,7 @@ impl<E: NetEnv> Connection<E> {
         if !pause.is_zero() {
             self.shard.metrics().throttles.on_pause(quotas.cause(pause, usage, now), pause);
         }
+        (timed.counts.bytes_out, timed.pause) = (response.len() as u64, pause);
         response.set_throttle_time(pause);
         response
     }
@@ -556,8 +628,8 @@ impl<E: NetEnv> Connection<E> {
         .await
     }
 
-    /// Sends responses of one API. `ready` is the time at which they became ready.
-    async fn send(&self, key: i16, ready: Instant, mut answers: Answers) -> Result<(), End> {
+    /// Sends responses of one API. They became ready at the end of the `stage` so far.
+    async fn send(&self, key: i16, stage: &mut Trace, mut answers: Answers) -> Result<(), End> {
         if let Some(answer) = answers.iter().find(|answer| answer.is_too_large()) {
             return Err(End::Answer(answer.len()));
         }
@@ -571,10 +643,12 @@ impl<E: NetEnv> Connection<E> {
                 let unposted = answers.pop().and_then(|only| self.channel.post(only));
                 answers.extend(unposted);
             }
-            if !answers.is_empty() {
-                self.write(answers, bytes).await?;
-            }
-            self.times.active.set(self.shard.took(key, Stage::Send, ready));
+            let written =
+                if answers.is_empty() { Ok(()) } else { self.write(answers, bytes).await };
+            let now = self.shard.took(key, Stage::Send, stage.at());
+            self.shard.waited(stage, Cause::Network, now);
+            written?;
+            self.times.active.set(now);
             self.shard.metrics().sent(bytes);
         }
         self.shard.0.budget.look_again();

@@ -162,9 +162,11 @@ fn unexplained_todos(source: &Source) -> Vec<usize> {
 }
 
 /// The rooms of `net`; each imports only those before it.
-const ROOMS: [&str; 14] = [
+const ROOMS: [&str; 16] = [
+    "id_map",
     "env",
     "limits",
+    "top",
     "metrics",
     "transport",
     "broker",

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use engine::env::Piece;
 use engine::log::ReadError;
+use engine::time::Instant;
 use replication::Isolation;
 use smallvec::SmallVec;
 use wire::fetch::{
@@ -31,6 +32,7 @@ pub(super) fn encode<E: NetEnv>(
     plan: Plan,
     view: &View<E>,
     mut reads: Vec<SlotRead>,
+    now: Instant,
 ) -> Outgoing {
     let image = shard.metadata.image.borrow();
     let (mut sessions, mut leaders) =
@@ -52,9 +54,7 @@ pub(super) fn encode<E: NetEnv>(
             found.is_none_or(|it| it.bytes > 0 || it.diverging.is_some() || it.preferred.is_some());
         let consumed = found.filter(|it| it.bytes > 0 && !view.terms.is_console);
         if let Some((found, id)) = consumed.zip(view.id_of(slot)) {
-            shard.partitions().traffic.borrow_mut().entry(id.topic).or_default().bytes_out +=
-                found.bytes as u64;
-            engine::histogram::raise(&shard.metrics().fetched_bytes, found.bytes as u64);
+            shard.partitions().count_fetched(id, found.bytes, now);
         }
         let mut partition = response_of(slot, read, view.terms.isolation, &mut pieces);
         let mut is_silent = plan.is_incremental() && !has_news;

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use engine::ids::TopicPartition;
 use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::time::Instant;
 use futures_lite::future::zip;
 
 use super::view::Slots;
-use crate::broker::admission::grants::{Grant, Grants};
+use crate::broker::admission::grants::{Demand, Grant, Grants};
 use crate::broker::partitions::read;
 use crate::broker::partitions::read::{OVERSIZED_WAIT_MAX, ReadSpec, Reader, Ready, SlotRead};
 use crate::broker::routes::Use;
@@ -66,12 +67,13 @@ impl Round {
         }
     }
 
-    /// Whether the caches have left out a partition that has records.
-    pub(super) fn needs_grants(&self) -> bool {
-        self.reads.iter().map(SlotRead::demand).any(|it| it.bytes == 0 && it.has_more)
+    /// The first partition with records that the caches have left out.
+    pub(super) fn first_uncached(&self) -> Option<TopicPartition> {
+        let is_uncached = |it: Demand| it.bytes == 0 && it.has_more;
+        self.reads.iter().find(|read| is_uncached(read.demand())).map(|read| read.spec.id)
     }
 
-    /// Reads those partitions, as far as they get [`Grants`].
+    /// Reads all such partitions, as far as they get [`Grants`].
     pub(super) async fn read_granted<E: NetEnv>(&mut self, shard: &Shard<E>, reader: &Reader) {
         type Granted = (ReadSpec, usize, Option<Instant>, Reader);
         let read = async |shard: &Shard<E>, all: Vec<Granted>| {

@@ -16,7 +16,7 @@ use engine::batch::{
     BatchError, Checked, Codec, Compression, Header, IN_TURN_BYTES_MAX, OwnedBatch, Rules,
     TimestampRule, check_keeping,
 };
-use engine::ids::TopicPartition;
+use engine::ids::{Offset, TopicPartition};
 use engine::log::{AppendError, BlockingQueue};
 use engine::prefetch::ROUND_ITEMS_MAX;
 use engine::time::{Clock, Instant, Timestamp};
@@ -37,6 +37,7 @@ use crate::broker::routes::Lease;
 use crate::env::NetEnv;
 use crate::limits::{Limit, Tenant};
 use crate::metrics::Stage;
+use crate::top::{Cause, Trace, Traffic};
 use crate::transport::budget::{Account, Held};
 use crate::transport::frame::Frame;
 
@@ -153,14 +154,16 @@ pub struct Part {
 }
 
 /// Opens partitions, so that their batches can be appended.
-pub async fn open_all<E: NetEnv>(
+pub(crate) async fn open_all<E: NetEnv>(
     partitions: &Rc<Partitions<E>>,
     ids: impl Iterator<Item = TopicPartition>,
+    trace: &mut Trace,
 ) {
     for id in ids {
         if !partitions.is_open(id) {
             // The append finds the error again and reports it.
-            let _ = Box::pin(partitions.get(id)).await;
+            let (cx, mut open) = (&partitions.cx, Box::pin(partitions.get(id)));
+            let _ = cx.traced(trace, || cx.disk_of(id), open.as_mut()).await;
         }
     }
 }
@@ -171,7 +174,7 @@ pub struct Appending {
     /// How many bytes the rest of them may inflate to.
     inflatable: u64,
     /// Results of the batches handled so far.
-    pub(crate) appended: Tickets,
+    appended: Tickets,
     /// Why the next one cannot be appended in this turn.
     blocked: Option<Wait>,
 }
@@ -207,7 +210,11 @@ impl Wait {
 }
 
 /// Batches that were appended, or refused, on their owner.
-pub struct Appended(pub(crate) Tickets);
+pub struct Appended {
+    pub(crate) tickets: Tickets,
+    /// The batches of those tickets.
+    parts: Parts,
+}
 
 impl Appending {
     /// None of them is appended yet.
@@ -261,7 +268,11 @@ impl Appending {
     }
 
     /// Appends all that are left.
-    pub async fn finish<E: NetEnv>(mut self, partitions: &Rc<Partitions<E>>) -> Appended {
+    pub(crate) async fn finish<E: NetEnv>(
+        mut self,
+        partitions: &Rc<Partitions<E>>,
+        trace: &mut Trace,
+    ) -> Appended {
         let mut until = None;
         while self.blocked.is_some() || !self.begin(partitions).await {
             let reason = self.blocked.take().expect("`begin` stops only with a reason");
@@ -270,13 +281,32 @@ impl Appending {
                 *until.get_or_insert_with(|| partitions.cx.env().now().after(AHEAD_WAIT_MAX));
             let done =
                 append_after(reason, partitions, &self.call, part, &mut self.inflatable, until);
-            let done =
-                Box::pin(future::or(dropped(partitions.cx.env(), &self.call.account), done)).await;
-            self.push(&partitions.cx, done);
+            let (cx, begun) = (&partitions.cx, partitions.cx.env().now());
+            let mut done = Box::pin(future::or(dropped(cx.env(), &self.call.account), done));
+            let cause = || match reason {
+                Wait::Followers => holder_of(partitions, part.id, Offset::MAX),
+                Wait::Journal | Wait::Descriptor => cx.disk_of(part.id),
+                Wait::Thread => Cause::Handler,
+            };
+            let outcome = cx.traced(trace, cause, done.as_mut()).await;
+            drop(done);
+            trace.name(part.id, trace.at().since(begun));
+            self.push(cx, outcome);
         }
-        debug_assert_eq!(self.appended.len(), self.call.parts.len());
-        Appended(self.appended)
+        self.into_appended()
     }
+
+    /// The batches, once all are appended. That ends their lease.
+    pub(crate) fn into_appended(self) -> Appended {
+        debug_assert_eq!(self.appended.len(), self.call.parts.len());
+        Appended { tickets: self.appended, parts: self.call.parts }
+    }
+}
+
+/// The follower or the disk for which the commit of a partition's records below `end` waits, or has waited.
+fn holder_of<E: NetEnv>(partitions: &Partitions<E>, id: TopicPartition, end: Offset) -> Cause {
+    let follower = partitions.opened(id).and_then(|it| it.last_follower_to_promise(end));
+    follower.map_or_else(|| partitions.cx.disk_of(id), Cause::Follower)
 }
 
 /// How often a batch that waits checks whether its connection was closed. That may be on another shard.
@@ -422,7 +452,7 @@ fn in_turn<E: NetEnv>(
     let stored = stored.map_err(Failure::from);
     let checked = partitions.cx.took(ProduceRequest::KEY, Stage::Check, *now);
     let ticket =
-        stored.and_then(|stored| append(partitions, &partition, &stored, call, part.guard));
+        stored.and_then(|stored| append(partitions, &partition, &stored, call, part, checked));
     *now = partitions.cx.took(ProduceRequest::KEY, Stage::Write, checked);
     match ticket {
         Ok(ticket) if ticket.appended.duplicate => None,
@@ -483,7 +513,7 @@ async fn append_after<E: NetEnv>(
         return Err(Unavailable::NotLeader.into());
     }
     let batch = kept.batch();
-    let ticket = append(partitions, &partition, &batch, call, part.guard)?;
+    let ticket = append(partitions, &partition, &batch, call, part, partitions.cx.env().now())?;
     if ticket.appended.duplicate {
         ensure_retry(partitions, &partition, &batch).await?;
     }
@@ -598,7 +628,8 @@ fn append<E: NetEnv>(
     partition: &Partition<E>,
     batch: &Checked<'_>,
     call: &ProduceCall,
-    guard: Option<Guard>,
+    part: &Part,
+    now: Instant,
 ) -> Result<Ticket, Failure> {
     // A successor would not have a record that only this broker has.
     let is_in_doubt = call.acks == Acks::Leader && partitions.cx.metadata.is_in_doubt.get();
@@ -608,18 +639,17 @@ fn append<E: NetEnv>(
     {
         return Err(Failure::Request(ErrorCode::PolicyViolation, TOO_MANY_PRODUCERS));
     }
-    let ticket = match guard {
+    let ticket = match part.guard {
         Some(guard) => partition.append_verified(batch, acks, guard),
         None => partition.append(batch, acks),
     };
     let ticket =
         ticket.map_err(|refused| on_refused(partitions, partition, call.tenant, refused))?;
-    partitions.work.on_step(partition.log().identity(), batch.bytes().len());
+    partitions.work.on_step(part.id, batch.bytes().len());
     if !ticket.appended.duplicate {
-        let mut topics = partitions.traffic.borrow_mut();
-        let traffic = topics.entry(partition.log().identity().topic).or_default();
-        traffic.records_in += ticket.appended.end.value() - ticket.appended.base.value();
-        traffic.bytes_in += batch.bytes().len() as u64;
+        let records_in = ticket.appended.end.value() - ticket.appended.base.value();
+        let bytes_in = batch.bytes().len() as u64;
+        partitions.count(part.id, Traffic { records_in, bytes_in, bytes_out: 0 }, now);
     }
     Ok(ticket)
 }
@@ -648,36 +678,67 @@ fn on_refused<E: NetEnv>(
 }
 
 impl Appended {
-    /// Waits for all of them, at most for `timeout`.
-    pub async fn done<E: NetEnv>(
+    /// Waits until each batch is as durable as its acks ask, or for the deadline. `tell` gets the outcomes in their order.
+    pub(crate) async fn done<E: NetEnv>(
         self,
-        cx: &ShardContext<E>,
-        timeout: Option<Duration>,
-    ) -> Vec<Outcome> {
-        let deadline = timeout.map(|timeout| cx.env().now().after(timeout));
-        let mut outcomes = Vec::with_capacity(self.0.len());
-        for ticket in self.0 {
-            outcomes.push(outcome_of(cx, ticket, deadline).await);
+        partitions: &Partitions<E>,
+        deadline: Option<Instant>,
+        trace: &mut Trace,
+        mut tell: impl FnMut(Outcome),
+    ) {
+        for (ticket, part) in self.tickets.into_iter().zip(&self.parts) {
+            let waited = match &ticket {
+                Ok(ticket) if !ticket.is_done() => {
+                    await_ticket(partitions, part.id, ticket, deadline, trace).await
+                }
+                _ => Ok(()),
+            };
+            tell(waited.and(ticket).map(|ticket| Done {
+                base: ticket.appended.base.to_wire(),
+                log_append_time: ticket.appended.log_append_time.0,
+                log_start: ticket.log_start.to_wire(),
+            }));
         }
-        outcomes
     }
 }
 
-/// Waits until a batch is as durable as its acks ask, or for the deadline.
-pub(crate) async fn outcome_of<E: NetEnv>(
-    cx: &ShardContext<E>,
-    ticket: Result<Ticket, Failure>,
+/// If the broker itself is paused while a batch waits, a disk or a follower gets the blame for about this long at most.
+const STOP_UNNOTICED_MAX: Duration = Duration::from_millis(40);
+
+/// Waits for this broker's disk, and then for the last replica.
+async fn await_ticket<E: NetEnv>(
+    partitions: &Partitions<E>,
+    id: TopicPartition,
+    ticket: &Ticket,
     deadline: Option<Instant>,
-) -> Outcome {
-    let ticket = ticket?;
-    if !ticket.is_done() {
-        in_time(cx, deadline, ticket.done()).await.ok_or(Failure::TimedOut)??;
-    }
-    Ok(Done {
-        base: ticket.appended.base.to_wire(),
-        log_append_time: ticket.appended.log_append_time.0,
-        log_start: ticket.log_start.to_wire(),
-    })
+    trace: &mut Trace,
+) -> Result<(), Failure> {
+    let (cx, begun, mut is_written) = (&partitions.cx, trace.at(), false);
+    cx.env().look_up_at(begun.after(STOP_UNNOTICED_MAX));
+    let mut slept = cx.env().slept();
+    let mut waited = |cause| {
+        let (from, now) = (trace.at(), cx.env().now());
+        let before = std::mem::replace(&mut slept, cx.env().slept());
+        let to = trace.wait_in_steps(cause, slept - before, cx.env().busy_since(now), now);
+        if let Cause::Disk(_) = cause {
+            cx.top.lateness.borrow_mut().on_wait(cause, from, to);
+        }
+    };
+    let both = async {
+        ticket.written().await;
+        is_written = !ticket.is_done();
+        if is_written {
+            waited(cx.disk_of(id));
+        }
+        ticket.done().await
+    };
+    let done = in_time(cx, deadline, both).await;
+    waited(match is_written {
+        true => holder_of(partitions, id, ticket.appended.end),
+        false => cx.disk_of(id),
+    });
+    trace.name(id, trace.at().since(begun));
+    Ok(done.ok_or(Failure::TimedOut)??)
 }
 
 /// Whether a batch costs no more than its bytes on the wire: its partition is open, and no codec is involved.

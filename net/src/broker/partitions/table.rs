@@ -9,7 +9,7 @@ use engine::ids::TopicPartition;
 use engine::wait::Watch;
 use replication::Partition;
 
-use crate::broker::id_map::IdMap;
+use crate::id_map::IdMap;
 
 /// The state of a partition on its shard.
 pub(super) enum ReplicaState<E: Env> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::ids::TopicPartition;
 
-use crate::broker::id_map::IdMap;
+use crate::id_map::IdMap;
 
 /// An append, a read or a coordinator's request costs as much as so many bytes.
 const STEP_BYTES: u64 = 8 << 10;

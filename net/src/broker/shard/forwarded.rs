@@ -13,11 +13,15 @@ use crate::broker::partitions::append::{
 use crate::broker::shard::Shard;
 use crate::broker::shard::calls::Reply;
 use crate::env::NetEnv;
+use crate::top::{Cause, Trace};
 
 /// Most batches of one call that are appended while the other calls of its shard wait.
 const IN_LANE_PARTS_MAX: usize = 8;
 
-type Called<E> = (ProduceCall, Reply<E, Vec<Outcome>>);
+/// The outcome of each batch, and the time that they have taken on their shard.
+pub(crate) type Outcomes = (Vec<Outcome>, Trace);
+
+type Called<E> = (ProduceCall, Reply<E, Outcomes>);
 type Line<E> = VecDeque<Called<E>>;
 
 /// Calls from other shards that wait because an earlier batch of the same connection takes longer
@@ -34,7 +38,7 @@ impl<E: NetEnv> Default for Lines<E> {
 pub(crate) async fn serve<E: NetEnv>(
     shard: &Shard<E>,
     call: ProduceCall,
-    reply: Reply<E, Vec<Outcome>>,
+    reply: Reply<E, Outcomes>,
 ) {
     let connection = call.connection;
     if let Some(line) = shard.state::<Lines<E>>().0.borrow_mut().get_mut(&connection) {
@@ -42,11 +46,12 @@ pub(crate) async fn serve<E: NetEnv>(
     }
     let is_cheap = call.parts.len() <= IN_LANE_PARTS_MAX
         && call.parts.iter().all(|part| is_plain(shard.partitions(), &call, part));
-    let mut appending = Appending::new(shard, call);
+    let (mut appending, trace) = (Appending::new(shard, call), Trace::new(shard.env().now()));
     if is_cheap
         && shard.metered(appending.call.time, pin!(appending.begin(shard.partitions()))).await
     {
-        return answer(shard, Appended(appending.appended), appending.call.timeout, reply);
+        let timeout = appending.call.timeout;
+        return answer(shard, appending.into_appended(), timeout, trace, reply);
     }
     shard.state::<Lines<E>>().0.borrow_mut().insert(connection, VecDeque::new());
     let of = shard.clone();
@@ -54,11 +59,14 @@ pub(crate) async fn serve<E: NetEnv>(
         appending.call.tenant.adopt_task(of.env());
         let mut next = Some((appending, reply));
         while let Some((appending, reply)) = next {
-            open_all(of.partitions(), appending.call.parts.iter().map(|part| part.id)).await;
+            let mut trace = Trace::new(of.env().now());
+            open_all(of.partitions(), appending.call.parts.iter().map(|it| it.id), &mut trace)
+                .await;
             let timeout = appending.call.timeout;
-            let appended =
-                of.metered(appending.call.time, pin!(appending.finish(of.partitions()))).await;
-            answer(&of, appended, timeout, reply);
+            let appended = of
+                .metered(appending.call.time, pin!(appending.finish(of.partitions(), &mut trace)))
+                .await;
+            answer(&of, appended, timeout, trace, reply);
             let mut lines = of.state::<Lines<E>>().0.borrow_mut();
             let called = lines.get_mut(&connection).and_then(VecDeque::pop_front);
             if called.is_none() {
@@ -74,10 +82,15 @@ fn answer<E: NetEnv>(
     shard: &Shard<E>,
     appended: Appended,
     timeout: Option<Duration>,
-    reply: Reply<E, Vec<Outcome>>,
+    mut trace: Trace,
+    reply: Reply<E, Outcomes>,
 ) {
     let of = shard.clone();
     shard.env().spawn(Queue::Request, async move {
-        reply.send(appended.done(&of, timeout).await);
+        let (now, mut outcomes) = (of.env().now(), Vec::with_capacity(appended.tickets.len()));
+        of.waited(&mut trace, Cause::Handler, now);
+        let deadline = timeout.map(|timeout| now.after(timeout));
+        appended.done(of.partitions(), deadline, &mut trace, |it| outcomes.push(it)).await;
+        reply.send((outcomes, trace));
     });
 }

@@ -24,12 +24,12 @@ use std::time::Duration;
 use engine::wait::Subscription;
 use futures_lite::future::{self, BoxedLocal};
 
-use crate::broker::id_map::IdMap;
 use crate::broker::partitions::read;
 use crate::broker::partitions::read::{Events, Ready, SlotRead};
 use crate::broker::shard::Shard;
 use crate::broker::shard::calls::Awaited;
 use crate::env::NetEnv;
+use crate::id_map::IdMap;
 
 /// How often a reader reads all its partitions anyway. Retention and compaction raise no watch.
 pub(crate) const RESCAN_EVERY: Duration = Duration::from_secs(5);

@@ -70,6 +70,12 @@ pub struct LogDir {
 type Listing = Vec<(TopicPartition, bool)>;
 
 impl LogDir {
+    /// Its absolute path, for operators.
+    pub(crate) fn shown_path(&self) -> String {
+        let path = std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone());
+        path.to_string_lossy().into_owned()
+    }
+
     /// A directory with no known partitions. `has_failed`: it can be neither read nor written.
     pub fn new(path: &Path, has_failed: bool) -> LogDir {
         let (path, partitions) = (path.to_owned(), AtomicUsize::new(0));

@@ -3,6 +3,7 @@
 use std::io::{self, IoSlice};
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::{BorrowedFd, RawFd};
+use std::time::Duration;
 
 use engine::env::Region;
 use nix::errno::Errno;
@@ -70,6 +71,19 @@ pub(super) fn is_left(fd: RawFd) -> bool {
         Ok(1..) => asked[0].revents() != Some(PollFlags::empty()),
         _ => false,
     }
+}
+
+/// The time since the last bytes came, in the kernel's ticks; zero if it does not tell.
+#[allow(unsafe_code)]
+pub(super) fn silence(fd: RawFd) -> Duration {
+    let mut len = size_of::<libc::tcp_info>() as libc::socklen_t;
+    // SAFETY: the structure is plain integers, and the call writes at most `len` bytes of it. If it fails, all stay zero.
+    let state = unsafe {
+        let mut state: libc::tcp_info = std::mem::zeroed();
+        libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, (&raw mut state).cast(), &mut len);
+        state
+    };
+    Duration::from_millis(state.tcpi_last_data_recv.into())
 }
 
 /// The first byte of some parts that is yet to be sent.

@@ -201,6 +201,10 @@ impl Stream for RealStream {
         socket::is_left(self.fd)
     }
 
+    fn silence(&self) -> std::time::Duration {
+        socket::silence(self.fd)
+    }
+
     fn shutdown(&self, how: Shutdown) {
         socket::end(self.fd, how);
     }

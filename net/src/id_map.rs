@@ -5,7 +5,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use engine::ids::TopicPartition;
 
-/// A map by partition, or by topic. Only for those that exist: a client cannot choose their ids, and so no collisions.
+/// A map by partition, or by topic. Only for those that exist, or for a small table: a client must not be able to choose many collisions.
 pub(crate) type IdMap<V, K = TopicPartition> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
 
 /// A folded multiplication for each word. It has no seed, so a simulation repeats.
