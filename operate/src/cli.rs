@@ -33,6 +33,7 @@ mod records;
 mod share_group;
 mod status;
 mod steer;
+mod top;
 mod topic;
 mod transaction;
 mod user;
@@ -78,6 +79,8 @@ enum Command {
     Config(config::Line),
     /// See where a cluster hurts, and steer it.
     Cluster(cluster::Line),
+    /// Watch the busiest clients and partitions, or see where the slowest requests spend their time.
+    Top(top::Line),
     /// Mirror the topics of another cluster with their offsets, and take them over.
     Link(link::Line),
     /// The runbook, also as `ringbolt help incidents`: disk full, dead disk, lost quorum and more.
@@ -149,6 +152,7 @@ pub fn main() -> ExitCode {
         Command::Man { dir } => manual::man(&dir),
         Command::Config(line) => line.run(),
         Command::Cluster(line) => line.run(),
+        Command::Top(line) => line.run(),
         Command::Link(line) => line.run(),
         Command::Incidents(line) => line.run(),
         Command::Metrics(document) => output::say(document.text().trim_end()),

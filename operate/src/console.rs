@@ -40,6 +40,7 @@ mod reset;
 mod runbook;
 mod search;
 mod tail;
+mod top;
 mod topics;
 mod traffic;
 mod turns;
@@ -142,6 +143,7 @@ impl Console {
             "/groups/offsets" => groups::offsets,
             "/groups/members" => groups::members,
             "/groups/reset" => reset::preview,
+            "/top" => top::page,
             "/links" => links::page,
             "/access" => principals::acls,
             "/access/users" => principals::users,

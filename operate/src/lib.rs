@@ -12,6 +12,7 @@
 //! | [`link`] | the threads that copy topics' settings, offsets and ACLs from another cluster, and promote mirrors |
 //! | `saved_offsets` | the thread that keeps the groups' offsets of tiered topics in the bucket |
 //! | `schemas` | the decoder of records whose schema is in a registry |
+//! | `top` | the tables of `ringbolt top`, for the terminal and the console |
 //! | [`inspect`] | a reader of a stopped broker's files |
 //! | [`check`] | the examination of a machine and its settings |
 //!
@@ -34,4 +35,5 @@ mod own_target;
 mod saved_offsets;
 mod schemas;
 mod systemd;
+mod top;
 mod version;

@@ -34,6 +34,7 @@ mod share_member;
 mod streams_groups;
 mod target;
 mod tiers;
+mod top;
 mod topics;
 mod transactions;
 
@@ -50,7 +51,7 @@ pub use health::{
     Finding, ReachedLimit, Severity, Sizes, Snapshot, USED_PERCENT_MAX, fails_check, health,
     health_with,
 };
-pub use health::{START_CONTROLLERS, majority_responds, slower_than, unexamined};
+pub use health::{START_CONTROLLERS, is_late_dir, majority_responds, slower_than, unexamined};
 pub use lifecycle::NewTopic;
 pub use links::{FAILED, NOT_COMPARED, STRANDED};
 pub use links::{GroupStatus, LinkStatus, MirrorPartition, MirrorStatus, StrandedGroup};
@@ -63,6 +64,8 @@ pub use share_member::{Delivery, ShareMember};
 pub use streams_groups::{MemberTasks, STREAMS};
 pub use target::{Target, address, read_settings};
 pub use tiers::{BucketFault, Leftover, Restore, RestoredPartition, StoredTopic, TierBytes};
+pub use top::{Busiest, BusyClient, BusyPartition, Cause, ClientName, LatencyRange};
+pub use top::{SLOWEST_KEPT, SlowRequest, Slowest, Told};
 pub use topics::{Partition, Topic, TopicPartition};
 pub use transactions::{ONGOING, OpenTransaction, Transaction, UNFINISHED};
 

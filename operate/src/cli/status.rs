@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::admin::{
     Each, Error, Finding, Healing, Severity, Snapshot, TierBytes, fails_check, health_with,
-    slower_than, unexamined,
+    is_late_dir, slower_than, unexamined,
 };
 use config::units::{bytes, count, duration, plural};
 use serde_json::{Value, json};
@@ -46,6 +46,7 @@ pub(super) fn run(connection: &Connection, check: bool) -> Outcome {
                 (dir.is_full(), "full"),
                 (dir.cordoned, "cordoned"),
                 (progress.is_some_and(|it| slower_than(&healing, it).is_some()), "slow"),
+                (progress.is_some_and(|it| is_late_dir(&healing, id, it.late_percent)), "slow"),
                 (progress.is_some_and(|it| it.state != "healthy"), "recovering"),
             ];
             let state = states.iter().find(|it| it.0).map_or("ok", |it| it.1);

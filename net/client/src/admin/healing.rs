@@ -66,6 +66,8 @@ pub struct Healing {
     pub certificates: Vec<Certificate>,
     /// Its lost records, unused copies and open transactions; `None` up to 0.3.
     pub examination: Option<Examination>,
+    /// The percent of the last half minute in which a follower has kept its batches waiting for 100 ms or more, by id.
+    pub late_followers: BTreeMap<i32, u64>,
 }
 
 /// The certificate chain that a node uses on one listener.
@@ -122,6 +124,8 @@ pub struct DirProgress {
     pub appended_rate: u64,
     /// The bytes per second that were written to segments and to the synced journal.
     pub written_rate: u64,
+    /// The percent of the last half minute in which it has kept some producer waiting for 100 ms or more.
+    pub late_percent: u64,
     /// Whether a scrub runs, or is about to.
     pub is_scrubbing: bool,
     /// The bytes that this scrub has read.
@@ -161,6 +165,7 @@ impl DirProgress {
             busy_percent: dir.busy_percent.try_into().ok(),
             appended_rate: count(dir.appended_rate),
             written_rate: count(dir.written_rate),
+            late_percent: count(dir.late_percent.into()),
             is_scrubbing: dir.is_scrubbing,
             scrub_bytes: count(dir.scrub_bytes),
             scrub_total_bytes: count(dir.scrub_total_bytes),
@@ -232,6 +237,9 @@ impl Healing {
             controllers: controllers.collect(),
             certificates: response.certificates.iter().map(certificate).collect(),
             examination: Examination::read(response),
+            late_followers: (response.late_followers.iter())
+                .map(|it| (it.broker_id, count(it.late_percent.into())))
+                .collect(),
         })
     }
 }

@@ -14,12 +14,14 @@ use super::{
 mod clocks;
 mod healing;
 mod lasting;
+mod lateness;
 mod limits;
 mod links;
 mod redundancy;
 mod unchecked;
 
 pub use healing::slower_than;
+pub use lateness::is_late_dir;
 pub use limits::ReachedLimit;
 pub use unchecked::unexamined;
 
@@ -31,9 +33,9 @@ const SILENT_MS_MAX: i64 = 5_000;
 const SKEW_TIMES_MAX: u64 = 4;
 /// Largest partition whose skew does not matter, in bytes.
 const SMALL_BYTES_MAX: u64 = 16 << 20;
-/// The warnings that fail `--check`: with them, the loss of one more node may stop clients, clients will soon
+/// The warnings that fail `--check`: with them, the loss of one more node may stop clients, clients wait or will soon
 /// fail, records may be missing, or nobody knows.
-const FAILING_WARNINGS: [&str; 12] = [
+const FAILING_WARNINGS: [&str; 13] = [
     unchecked::UNCHECKED,
     "under-replicated",
     "too-few-replicas",
@@ -41,6 +43,7 @@ const FAILING_WARNINGS: [&str; 12] = [
     "voters-missing",
     "voters-even",
     "dir-slow",
+    "follower-slow",
     "wrong-clock",
     "certificate-expiring",
     "certificate-refused",
@@ -99,7 +102,7 @@ pub struct Finding {
     /// `bucket-wrong-clock`, `bucket-ahead`, `bucket-lacks-offsets`, `bucket-not-compacted`,
     /// `object-missing`, `object-damaged`, `object-archived`, `wrong-clock`, `records-lost`,
     /// `hanging-transaction`, `records-set-aside`, `stray-copy`, `certificate-expiring`, `certificate-refused`, `mirror-failed`,
-    /// `link-failing` or `unchecked`.
+    /// `link-failing`, `follower-slow` or `unchecked`.
     pub kind: &'static str,
     /// The incident in `ringbolt help incidents`.
     pub incident: &'static str,
@@ -286,6 +289,7 @@ pub fn health(snapshot: &Snapshot) -> Vec<Finding> {
 /// not be checked.
 pub fn health_with(snapshot: &Snapshot, healing: &Each<i32, Healing>) -> Vec<Finding> {
     let mut found = healing::findings(healing);
+    found.extend(lateness::findings(healing, &found));
     found.extend(health(snapshot));
     if found.iter().any(|it| it.kind == "broker-cut-off") {
         for offline in found.iter_mut().filter(|it| it.kind == "offline") {
