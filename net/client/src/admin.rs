@@ -22,6 +22,7 @@ mod group_member;
 mod groups;
 mod healing;
 mod health;
+mod lag_time;
 mod lifecycle;
 mod links;
 mod offsets;
@@ -52,6 +53,8 @@ pub use health::{
     health_with,
 };
 pub use health::{START_CONTROLLERS, is_late_dir, majority_responds, slower_than, unexamined};
+pub use lag_time::{Backlog, LagEffort, LagTime, LongestLag, UnknownLag};
+pub use lag_time::{Oldest, OldestRecord, lag_time};
 pub use lifecycle::NewTopic;
 pub use links::{FAILED, NOT_COMPARED, STRANDED};
 pub use links::{GroupStatus, LinkStatus, MirrorPartition, MirrorStatus, StrandedGroup};

@@ -70,10 +70,20 @@ impl Admin {
         from: &BTreeMap<TopicPartition, i64>,
         options: FetchOptions,
     ) -> Result<Each<TopicPartition, Fetched>> {
+        let share = |partitions| (options.bytes_max / partitions as i32).max(options.bytes_max / 8);
+        self.fetch_limited(from, options, share)
+    }
+
+    /// Like [`Admin::fetch`]. `partition_bytes` gives the limit of each partition, from their number in the request.
+    pub(super) fn fetch_limited(
+        &mut self,
+        from: &BTreeMap<TopicPartition, i64>,
+        options: FetchOptions,
+        partition_bytes: impl Fn(usize) -> i32,
+    ) -> Result<Each<TopicPartition, Fetched>> {
         let mut room = DECODED_BYTES_MAX;
         self.scatter(from.keys().cloned(), Admin::leaders_of, |admin, to, share| {
-            let partition_max_bytes =
-                (options.bytes_max / share.len() as i32).max(options.bytes_max / 8);
+            let partition_max_bytes = partition_bytes(share.len());
             let partitions = share.iter().map(|id| {
                 (
                     id,
