@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::admin::{Admin, Error, Group, OffsetSpec, ResetTo, SHARE, STREAMS, only};
+use client::admin::{Admin, Backlog, Error, Group, OffsetSpec, ResetTo, SHARE, STREAMS, only};
+use client::admin::{LagEffort, LagTime, LongestLag, TopicPartition};
 use config::units;
 use config::units::{count, plural};
-use serde_json::json;
+use serde_json::{Value, json};
 use wire::ErrorCode;
 
 use super::output::{Confirm, DRY_RUN, brief, list, note, or_dash, printable, progress, table};
@@ -24,7 +25,7 @@ enum Verb {
     /// List the groups with their lag.
     #[command(alias = "ls")]
     List,
-    /// Show a group's members, and its lag in each partition.
+    /// Show a group's members, and its lag in each partition, in records and in time.
     Describe {
         /// The group
         group: String,
@@ -144,6 +145,57 @@ pub(super) fn total(lags: impl IntoIterator<Item = Option<i64>>) -> Option<i64> 
 const LAG_MEANS: &str =
     "LAG is END − COMMITTED. It includes deleted records, and no partition without a commit.";
 
+const LAG_TIME_MEANS: &str =
+    "LAG-TIME is the age of the oldest record that waits, by its timestamp.";
+
+/// The lag in time of a group's partitions, as `group describe` shows it.
+pub(super) struct LagTimes(BTreeMap<TopicPartition, LagTime>);
+
+impl LagTimes {
+    /// Reads for at most half of the request timeout.
+    pub(super) fn read(admin: &mut Admin, backlogs: &[Backlog]) -> LagTimes {
+        let effort = LagEffort { time_max: admin.target().timeout / 2, reads_bucket: true };
+        let times = progress("Reading the oldest records", |_| admin.lag_times(backlogs, effort));
+        LagTimes(backlogs.iter().map(|it| it.id.clone()).zip(times).collect())
+    }
+
+    /// Adds a partition's lag to its JSON, and returns its cell of the table.
+    pub(super) fn of_partition(&self, id: &TopicPartition, value: &mut Value) -> String {
+        let time = &self.0[id];
+        value["lag_seconds_unknown"] = json!(time.as_ref().err().map(ToString::to_string));
+        or_dash(Self::put([time].into_iter().collect(), value))
+    }
+
+    /// Adds the group's lag to its JSON, and returns it as a sentence.
+    pub(super) fn of_group(&self, value: &mut Value) -> String {
+        let text = Self::put(self.0.values().collect(), value);
+        format!("Its lag in time is {}.", text.as_deref().unwrap_or("unknown"))
+    }
+
+    fn put(longest: LongestLag, value: &mut Value) -> Option<String> {
+        value["lag_seconds"] = json!(longest.exact().map(|it| it.as_millis() as f64 / 1e3));
+        longest.text("at least")
+    }
+
+    /// The meaning of the column, and a line for each reason why it is empty somewhere.
+    pub(super) fn notes(&self) -> String {
+        let mut reasons = BTreeMap::new();
+        for (id, why) in self.0.iter().filter_map(|(id, it)| Some((id, it.as_ref().err()?))) {
+            reasons.entry(why.to_string()).or_insert((id, 0)).1 += 1;
+        }
+        let mut text = String::from(LAG_TIME_MEANS);
+        for (why, (first, partitions)) in reasons {
+            let place = match partitions {
+                1 => first.to_string(),
+                _ => format!("{first} and {}", plural(partitions - 1, "other partition")),
+            };
+            text += "\n";
+            text += &printable(&format!("It is unknown in {place}: {why}."));
+        }
+        text
+    }
+}
+
 fn describe(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
     let group = progress("Asking for members", |_| admin.group(name))?;
     if group.protocol == SHARE {
@@ -155,14 +207,23 @@ fn describe(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
     );
     let ids = Vec::from_iter(committed.keys().chain(owners.keys().copied()).cloned());
     let (mut offsets, mut rows, mut lags) = (Vec::new(), Vec::new(), Vec::new());
-    for (id, end) in progress("Asking for offsets", |_| admin.offsets(&ids, OffsetSpec::Latest))? {
-        let (committed, end, owner) = (committed.get(&id).copied(), end.ok(), owners.get(&id));
+    let ends = progress("Asking for offsets", |_| admin.offsets(&ids, OffsetSpec::Latest))?;
+    let backlogs = Vec::from_iter(ends.into_iter().map(|(id, end)| Backlog {
+        from: committed.get(&id).copied(),
+        end: end.ok(),
+        id,
+    }));
+    let times = LagTimes::read(admin, &backlogs);
+    for Backlog { id, from: committed, end } in backlogs {
+        let owner = owners.get(&id);
         let lag = end.zip(committed).map(|(end, committed)| end.max(committed) - committed);
         lags.extend(committed.and(Some(lag)));
-        offsets.push(json!({
+        let mut value = json!({
             "topic": id.topic, "partition": id.partition, "committed": committed, "end": end,
             "lag": lag, "member": owner.map(|it| brief(&it.id)),
-        }));
+        });
+        let time = times.of_partition(&id, &mut value);
+        offsets.push(value);
         let owner = owner.map(|it| format!("{}@{}", brief(&it.client_id), it.host));
         rows.push([
             id.topic,
@@ -170,24 +231,25 @@ fn describe(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
             or_dash(committed),
             or_dash(end),
             or_dash(lag.map(count)),
+            time,
             or_dash(owner),
         ]);
     }
-    let lag = total(lags);
+    let (lag, mut value) = (total(lags), json!(group));
     let mut text = vec![
         printable(&format!(
-            "Group {name}: {}, {}, lag {}. It uses the {} protocol; broker {} coordinates it.",
+            "Group {name}: {}, {}, lag {}. {} It uses the {} protocol; broker {} coordinates it.",
             group.state,
             plural(group.members.len(), "member"),
             lag.map_or("unknown".into(), count),
+            times.of_group(&mut value),
             group.protocol,
             group.coordinator
         )),
-        table(["TOPIC", ">PARTITION", ">COMMITTED", ">END", ">LAG", "CONSUMER"], rows),
+        table(["TOPIC", ">PARTITION", ">COMMITTED", ">END", ">LAG", ">LAG-TIME", "CONSUMER"], rows),
     ];
-    text.push(LAG_MEANS.into());
+    text.push(format!("{LAG_MEANS}\n{}", times.notes()));
     text.extend(members_table(&group));
-    let mut value = json!(group);
     (value["lag"], value["offsets"]) = (json!(lag), json!(offsets));
     if group.protocol == STREAMS {
         let reason = admin.not_ready_reason(name)?;

@@ -63,18 +63,20 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     listed.truncate(GROUPS_MAX);
     let (all, unknown) = consumers(visit, &topic.name, listed)?;
     let (rows, foot) = view::paged(visit.request, &all);
+    let times = groups::lag_times(visit, &Vec::from_iter(rows.iter().map(|it| &it.lags[..])));
     let content = html! {
         #live {
             (traffic(visit, &topic))
             section {
                 h2 { "Consumer groups" small { "in this topic" } }
-                (table(&["Group", "State.wide", "Members.n", "Lag.n", "Records.n", "Over time.wide"], html! {
-                    @for Consumer { group, members, lags, has_uncommitted } in rows { tr {
+                (table(&["Group", "State.wide", "Members.n", "Lag.n", "Lag time.n", "Records.n", "Over time.wide"], html! {
+                    @for (Consumer { group, members, lags, has_uncommitted }, times) in rows.iter().zip(&times) { tr {
                         @let rates = if lags.is_empty() { Vec::new() } else { committed(visit, &group.name) };
                         td.wrap { (link("/groups/offsets", &group.name)) }
                         td.wide { span.badge.ok[group.state == "Stable"].idle[group.state == "Empty"] { (group.state) } }
                         td.n { (known(members.map(count))) }
                         td.n { (groups::total(lags, *has_uncommitted)) }
+                        td.n { (groups::longest(times, *has_uncommitted)) }
                         td.n title="The growth of its committed offsets" { (known(rates.last().map(|it| charts::count_rate(it.1)))) }
                         td.wide.spark { (charts::spark(&rates)) }
                     } }

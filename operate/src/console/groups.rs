@@ -2,7 +2,9 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use client::admin::{Backlog, LagEffort, LagTime, LongestLag, UnknownLag};
 use client::admin::{
     Group, GroupListing, Lag, OffsetSpec, Result, SHARE, STREAMS, TopicPartition, only,
 };
@@ -17,6 +19,11 @@ use crate::lag;
 
 /// The groups on the overview.
 const SUMMARY_ROWS: usize = 5;
+/// The effort for the lag in time on a page of many groups. Such pages stay open, and refresh themselves.
+const LIST_EFFORT: LagEffort =
+    LagEffort { time_max: Duration::from_millis(500), reads_bucket: false };
+/// The effort on the page of one group.
+const GROUP_EFFORT: LagEffort = LagEffort { time_max: Duration::from_secs(2), reads_bucket: true };
 
 /// The groups that pass the filter, by their last sampled lag, and a line on those that are missing.
 pub(super) fn listed(visit: &mut Visit<'_>) -> (Vec<GroupListing>, Markup) {
@@ -76,6 +83,21 @@ pub(super) fn total(lags: &[Lag], has_uncommitted: bool) -> String {
     if is_partial && sum != "–" { format!("≥ {sum}") } else { sum }
 }
 
+/// The lag in time of each partition of several groups, read with the visitor's rights.
+pub(super) fn lag_times(visit: &mut Visit<'_>, groups: &[&[Lag]]) -> Vec<Vec<LagTime>> {
+    let backlogs = Vec::from_iter(groups.iter().copied().flatten().map(Backlog::from));
+    let mut times = visit.admin.lag_times(&backlogs, LIST_EFFORT).into_iter();
+    groups.iter().map(|lags| times.by_ref().take(lags.len()).collect()).collect()
+}
+
+/// The longest of these lags. It is a lower bound like [`total`], and its tooltip then says why.
+pub(super) fn longest(times: &[LagTime], has_uncommitted: bool) -> Markup {
+    let uncommitted = has_uncommitted.then_some(Err(UnknownLag::NoCommit));
+    let all = || times.iter().chain(&uncommitted);
+    let why = all().find_map(|it| it.as_ref().err()).map(|why| format!("Unknown: {why}"));
+    html! { span title=[why] { (known(LongestLag::from_iter(all()).text("≥"))) } }
+}
+
 fn rows(visit: &mut Visit<'_>, groups: &[GroupListing]) -> Markup {
     let names = Vec::from_iter(groups.iter().map(|it| it.name.clone()));
     let lags = visit.admin.lags(&names).unwrap_or_default();
@@ -93,13 +115,15 @@ fn rows(visit: &mut Visit<'_>, groups: &[GroupListing]) -> Markup {
         let lags = lags.get(&it.name).and_then(|it| it.as_deref().ok()).unwrap_or_default();
         (it, lags, has_uncommitted(it, lags))
     }));
+    let times = lag_times(visit, &Vec::from_iter(rows.iter().map(|(_, lags, _)| *lags)));
     table(
-        &["Group", "State", "Lag.n", "Over time.wide"],
+        &["Group", "State", "Lag.n", "Lag time.n", "Over time.wide"],
         html! {
-            @for (it, lags, has_uncommitted) in rows { tr {
+            @for ((it, lags, has_uncommitted), times) in rows.into_iter().zip(times) { tr {
                 td.wrap { (link("/groups/offsets", &it.name)) }
                 td { span.badge.ok[it.state == "Stable"].idle[it.state == "Empty"] { (it.state) } }
                 td.n { (total(lags, has_uncommitted)) }
+                td.n { (longest(&times, has_uncommitted)) }
                 td.wide.spark { @if !lags.is_empty() { (charts::spark(&history(visit, &it.name))) } }
             } }
         },
@@ -145,6 +169,9 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
     let (rows, foot) = view::paged(request, &all);
     let unknown = Vec::from_iter(rows.iter().filter(|it| it.1.is_none()).map(|it| it.0.clone()));
     let ends = visit.admin.offsets(&unknown, OffsetSpec::Latest).unwrap_or_default();
+    let times =
+        visit.admin.lag_times(&Vec::from_iter(lags.iter().map(Backlog::from)), GROUP_EFFORT);
+    let time_of = BTreeMap::from_iter(lags.iter().map(|it| &it.id).zip(times.chunks(1)));
     let is_share = group.protocol == SHARE;
     let not_ready = match group.protocol == STREAMS {
         true => visit.admin.not_ready_reason(name)?,
@@ -155,8 +182,16 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
     let blocked =
         lags.iter().filter_map(|it| Some((&it.id, it.window.as_ref()?.blocked_by.as_ref()?)));
     let heading: &[_] = match is_share {
-        true => &["Partition", "Start.n", "End.n.wide", "Lag", "In flight.n", "Redelivered.n.wide"],
-        false => &["Partition", "Committed.n", "End.n.wide", "Lag", "Member.wide"],
+        true => &[
+            "Partition",
+            "Start.n",
+            "End.n.wide",
+            "Lag",
+            "Lag time.n",
+            "In flight.n",
+            "Redelivered.n.wide",
+        ],
+        false => &["Partition", "Committed.n", "End.n.wide", "Lag", "Lag time.n", "Member.wide"],
     };
     let content = html! {
         @if request.field("reset") == "done" { (note("ok", "The offsets are reset.", "The consumers can start again.")) }
@@ -167,6 +202,7 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
             }
             dl.tiles {
                 (tile("Lag", "", total(&lags, !uncommitted.is_empty())))
+                (tile("Lag time", "", longest(&times, !uncommitted.is_empty())))
                 (tile("State", "", &group.state))
                 (tile("Members", "", count(group.members.len())))
                 @if is_share { (tile("In flight", "", known(in_flight.map(count)))) }
@@ -193,6 +229,7 @@ pub(super) fn offsets(visit: &mut Visit<'_>) -> Result<Page> {
                         td.n { (known(committed.map(count))) }
                         td.n.wide { (known(end.map(count))) }
                         td { (charts::meter(lag.unwrap_or(0) as u64, most as u64, "")) (known(lag.map(count))) }
+                        td.n { (longest(time_of.get(id).copied().unwrap_or_default(), it.is_none())) }
                         @if is_share {
                             @let window = it.and_then(|it| it.window.as_ref());
                             td.n { (known(window.and_then(|it| it.in_flight).map(count))) }
