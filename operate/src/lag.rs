@@ -11,12 +11,15 @@ use std::time::{Duration, Instant};
 use client::admin::Admin;
 use net::process::Node;
 
+mod arrivals;
 mod rates;
 mod read;
+mod times;
 mod track;
 
 use rates::Counters;
 pub(crate) use rates::{SPAN_MS, Series};
+use times::LagTimes;
 pub(crate) use track::{GroupLag, Point, ShareSample, TopicLag};
 use track::{History, Stalls};
 
@@ -116,6 +119,7 @@ impl Shared {
 
 fn sample(node: &Node) {
     let (mut admin, mut stalls, mut has_warned) = (None, Stalls::default(), false);
+    let mut times = LagTimes::default();
     loop {
         let Some(all) = shared().wants_all() else { return };
         if !all && !is_within(shared().scraped, IDLE_MAX) {
@@ -123,7 +127,9 @@ fn sample(node: &Node) {
             continue;
         }
         let begun = Instant::now();
-        let (offsets, error) = read::offsets(node, &mut admin, all);
+        let (mut offsets, error) = read::offsets(node, &mut admin, all);
+        let unread = read::lag_times(admin.as_mut(), &mut times, &mut offsets, begun);
+        let error = error.or(unread);
         if let Some(error) = error.as_ref().filter(|_| !has_warned) {
             tracing::warn!(%error, "the lag of some groups is unknown; if this lasts, see admin.client.config");
         }

@@ -1,13 +1,16 @@
 //! Asks the cluster for one sample.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Instant;
 
-use client::admin::{Admin, Error, Lag, OffsetSpec, Result, SHARE, TopicPartition, only};
+use client::admin::{Admin, Error, Lag, OffsetSpec, Result, SHARE, Target, TopicPartition, only};
+use config::admin::CONSOLE_CLIENT_ID;
 use coordinator::cluster::Topic;
 use engine::ids::TopicId;
 use net::metrics::survey::Traffic;
 use net::process::Node;
 
+use super::times::{LagTimes, SampleTime};
 use super::track::{GroupLag, Position, ShareSample};
 
 /// Most groups that are asked about at once.
@@ -49,9 +52,8 @@ pub(super) fn offsets(
                     waiting.push_back((group, tries + 1));
                     continue;
                 }
-                let exists = |lag: &Lag| image.topic(&lag.id.topic).is_some();
-                let known =
-                    |lags: Vec<Lag>| lags.into_iter().filter(exists).map(position).collect();
+                let existing = |lag: Lag| Some(position(image.topic(&lag.id.topic)?.id, lag));
+                let known = |lags: Vec<Lag>| lags.into_iter().filter_map(existing).collect();
                 let share = match &lags {
                     Ok(lags) if group.protocol == SHARE && group.coordinator == me => {
                         share_sample(admin, &group.name, lags).ok()
@@ -82,6 +84,22 @@ pub(super) fn offsets(
     (sample, error.or(failure))
 }
 
+/// Sets the lag in time of this broker's groups in a sample. Returns an error of the reads.
+pub(super) fn lag_times(
+    admin: Option<&mut Admin>,
+    times: &mut LagTimes,
+    sample: &mut Sample,
+    begun: Instant,
+) -> Option<Error> {
+    let admin = admin?;
+    let mut positions = Vec::new();
+    for (group, of_group) in sample.iter_mut().filter(|(group, _)| group.is_own) {
+        positions.extend(of_group.iter_mut().map(|it| (group.name.as_str(), it)));
+    }
+    let time = SampleTime { begun, now: Instant::now(), now_ms: config::units::now() };
+    times.measure(positions, time, |backlogs, effort| admin.oldest_records(backlogs, effort))
+}
+
 fn share_sample(admin: &mut Admin, group: &str, lags: &[Lag]) -> Result<ShareSample> {
     let windows = || lags.iter().filter_map(|it| Some((it, it.window.as_ref()?)));
     let blocked = windows().filter_map(|(lag, window)| Some((lag, window.blocked_by.as_ref()?)));
@@ -97,7 +115,12 @@ fn share_sample(admin: &mut Admin, group: &str, lags: &[Lag]) -> Result<ShareSam
 fn client<'a>(node: &Node, admin: &'a mut Option<Admin>) -> Result<&'a mut Admin> {
     Ok(match admin {
         Some(admin) => admin,
-        none => none.insert(Admin::new(crate::own_target::of_node(node)?).frugal()),
+        none => {
+            // The records that the sampler reads must not count as consumed.
+            let client_id = CONSOLE_CLIENT_ID.into();
+            let target = Target { client_id, ..crate::own_target::of_node(node)? };
+            none.insert(Admin::new(target).frugal())
+        }
     })
 }
 
@@ -131,12 +154,18 @@ pub(super) fn traffic(node: &Node) -> BTreeMap<TopicId, Traffic> {
     all
 }
 
-fn position(Lag { id, committed, lag, .. }: Lag) -> Result<Position> {
+fn position(topic_id: TopicId, Lag { id, committed, end, lag, window }: Lag) -> Result<Position> {
     let lag = lag.ok_or_else(|| Error::Unreached(format!("no leader tells the end of {id}")))?;
-    Ok((
-        id.topic,
-        id.partition,
-        committed.max(0) as u64,
-        committed.saturating_add(lag).max(0) as u64,
-    ))
+    // A share group's coordinator may know the lag without the end.
+    let end = end.unwrap_or(committed.saturating_add(lag));
+    let is_below_start = window.is_none() && lag < end.saturating_sub(committed);
+    Ok(Position {
+        id,
+        topic_id,
+        committed,
+        end,
+        lag: lag.max(0) as u64,
+        is_below_start,
+        time: None,
+    })
 }

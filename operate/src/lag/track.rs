@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
+use client::admin::{Backlog, LongestLag, TopicPartition};
+use engine::ids::TopicId;
+
 /// Most groups with a history.
 const HISTORIES_MAX: usize = 1000;
 /// Most points of one group: an hour at the shortest interval.
@@ -63,10 +66,44 @@ pub(crate) struct TopicLag {
     pub committed: u64,
     /// The longest time for which a partition has had lag and the same committed offset.
     pub stalled: Duration,
+    /// The longest wait of a record. It is measured only for this broker's groups.
+    pub time: LongestLag,
 }
 
-/// Topic, partition, committed offset and high watermark.
-pub(super) type Position = (String, i32, u64, u64);
+/// One group in one partition.
+pub(super) struct Position {
+    pub id: TopicPartition,
+    pub topic_id: TopicId,
+    pub committed: i64,
+    /// The high watermark.
+    pub end: i64,
+    /// The offsets that the group has yet to consume, and that the log still has.
+    pub lag: u64,
+    /// Whether the committed offset is below the log start offset.
+    pub is_below_start: bool,
+    /// How long the oldest unconsumed record has waited, if that is known.
+    pub time: Option<Duration>,
+}
+
+impl Position {
+    pub(super) fn backlog(&self) -> Backlog {
+        Backlog { id: self.id.clone(), from: Some(self.committed), end: Some(self.end) }
+    }
+
+    /// In the topic `t`, from the committed offset to the high watermark.
+    #[cfg(test)]
+    pub(super) fn of_test(partition: i32, offsets: std::ops::Range<i64>) -> Position {
+        Position {
+            id: TopicPartition::new("t", partition),
+            topic_id: TopicId::from_bytes([1; 16]),
+            committed: offsets.start,
+            end: offsets.end,
+            lag: offsets.count() as u64,
+            is_below_start: false,
+            time: None,
+        }
+    }
+}
 
 /// Since when each lagging offset has stood still, by a hash of group, partition and offset.
 #[derive(Default)]
@@ -81,12 +118,13 @@ impl Stalls {
     ) -> Vec<GroupLag> {
         let (mut stalls, mut groups) = (HashMap::with_hasher(self.0.hasher().clone()), Vec::new());
         for (mut group, positions) in sample {
-            for (topic, partition, committed, end) in positions {
-                let key = stalls.hasher().hash_one((&group.name, &topic, partition, committed));
-                let (sum, lag) =
-                    (group.topics.entry(topic).or_default(), end.saturating_sub(committed));
+            for Position { id, committed, lag, time, .. } in positions {
+                let key =
+                    stalls.hasher().hash_one((&group.name, &id.topic, id.partition, committed));
+                let sum = group.topics.entry(id.topic).or_default();
+                sum.time.add(time);
                 sum.lag = sum.lag.saturating_add(lag);
-                sum.committed = sum.committed.saturating_add(committed);
+                sum.committed = sum.committed.saturating_add(committed.max(0) as u64);
                 // Many clients never commit past the marker that ends the last transaction.
                 if lag > 1 {
                     let since = self.0.get(&key).copied().unwrap_or(now);
@@ -135,8 +173,8 @@ mod tests {
     #[test]
     fn one_stuck_partition_shows_while_the_others_advance() {
         let (mut stalls, start) = (Stalls::default(), Instant::now());
-        let mut at = |seconds, offsets: [(u64, u64); 2]| {
-            let positions = (0..).zip(offsets).map(|(at, it)| ("t".into(), at, it.0, it.1));
+        let mut at = |seconds, offsets: [(i64, i64); 2]| {
+            let positions = (0..).zip(offsets).map(|(at, it)| Position::of_test(at, it.0..it.1));
             let sample = vec![(GroupLag::default(), positions.collect())];
             let sum = stalls.sum_up(sample, start + Duration::from_secs(seconds))[0].topics["t"];
             (sum.lag, sum.stalled.as_secs())
@@ -144,7 +182,7 @@ mod tests {
         assert_eq!(at(0, [(5, 6), (0, 10)]), (11, 0));
         assert_eq!(at(10, [(5, 9), (10, 20)]), (14, 0), "a marker alone was no stall");
         assert_eq!(at(30, [(5, 9), (20, 30)]), (14, 20));
-        assert_eq!(at(40, [(6, 9), (u64::MAX, 30)]), (3, 0));
+        assert_eq!(at(40, [(6, 9), (i64::MAX, 30)]), (3, 0));
     }
 
     #[test]

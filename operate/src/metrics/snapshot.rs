@@ -29,7 +29,7 @@ pub(super) const OTHER: &str = "(other)";
 /// Most pairs of group and topic with series of their own.
 pub(super) const GROUPS_MAX: usize = 250;
 /// Most bytes of their names together.
-pub(super) const GROUP_NAME_BYTES_MAX: usize = 16 << 10;
+pub(super) const GROUP_NAME_BYTES_MAX: usize = 14 << 10;
 /// Longest name of a group with series of its own, in bytes.
 pub(super) const GROUP_LABEL_BYTES_MAX: usize = 255;
 /// Most pairs of API and error with series of their own.
@@ -312,7 +312,7 @@ pub(super) fn bound_share_groups(groups: &[GroupLag]) -> Vec<(String, ShareSampl
 }
 
 /// Groups with members come first, and among them the pairs with most lag. The rest has its lag, and
-/// the longest stall of a group with members, so that the alert covers every group of the sample.
+/// the longest stall and wait of a group with members, so that the alerts cover those groups, too.
 pub(super) fn bound_groups(groups: &[GroupLag]) -> Vec<GroupSeries> {
     let pairs = groups.iter().flat_map(|group| group.topics.iter().map(move |it| (group, it)));
     let mut pairs = Vec::from_iter(pairs);
@@ -332,6 +332,7 @@ pub(super) fn bound_groups(groups: &[GroupLag]) -> Vec<GroupSeries> {
             rest.lag = rest.lag.saturating_add(sum.lag);
             if *is_active {
                 (rest.stalled, *has_members) = (rest.stalled.max(sum.stalled), true);
+                rest.time.add(sum.time.exact());
             }
         }
     }
@@ -347,7 +348,9 @@ pub(super) fn bound_groups(groups: &[GroupLag]) -> Vec<GroupSeries> {
 #[test]
 fn a_group_without_series_of_its_own_still_shows_its_stall() {
     let group = |(bytes, is_active, seconds)| {
-        let sum = TopicLag { lag: seconds, committed: 0, stalled: Duration::from_secs(seconds) };
+        let stalled = Duration::from_secs(seconds);
+        let time = [Ok(stalled)].iter().collect();
+        let sum = TopicLag { lag: seconds, committed: 0, stalled, time };
         GroupLag {
             name: "g".repeat(bytes),
             is_active,
@@ -359,4 +362,5 @@ fn a_group_without_series_of_its_own_still_shows_its_stall() {
     let series = bound_groups(&[(long - 1, true, 1), (long, true, 2), (long, false, 3)].map(group));
     let shown = series.iter().map(|it| (it.group.len(), it.is_active, it.sum.stalled.as_secs()));
     assert_eq!(Vec::from_iter(shown), [(long - 1, true, 1), (OTHER.len(), true, 2)]);
+    assert_eq!(series[1].sum.time.exact(), Some(Duration::from_secs(2)));
 }

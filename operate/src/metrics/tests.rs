@@ -44,7 +44,9 @@ fn the_largest_page_fits_in_a_mebibyte() {
         let requests = APIS.iter().flat_map(|api| stages(api.key).map(|stage| (api.name, stage)));
         let mut surveys = vec![survey((0..10_000).map(|id| (id, BIG)))];
         surveys[0].follower_lag = (0..200).map(|id| (BrokerId(id), BIG)).collect();
-        let sum = TopicLag { lag: BIG, committed: BIG, stalled: Duration::from_secs(1 << 25) };
+        let time = [Ok(Duration::from_millis(1_999_999_999_999))].iter().collect();
+        let sum =
+            TopicLag { lag: BIG, committed: BIG, stalled: Duration::from_secs(1 << 25), time };
         let groups = Vec::from_iter((0..2000).map(|n| GroupLag {
             name: format!("{n:\"<group_width$}"),
             topics: [("t".into(), sum)].into(),

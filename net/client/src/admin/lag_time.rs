@@ -52,7 +52,7 @@ pub struct OldestRecord {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownLag {
     /// The high watermark is unknown.
-    #[error("no leader tells the end of the partition")]
+    #[error("the partition's leader does not respond, or the user may not describe the topic")]
     NoEnd,
     /// The partition has records, and the group has no offset in it.
     #[error("the group has not committed an offset")]

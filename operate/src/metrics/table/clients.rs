@@ -166,6 +166,20 @@ pub(super) const REQUESTS: &[Metric] = &[
     },
 ];
 
+/// PromQL for the lowest value of each group and topic in a range, whichever brokers coordinated the group.
+macro_rules! lowest {
+    ($range:literal) => {
+        concat!("min by (job, group, topic) (min_over_time(", $range, "))")
+    };
+}
+
+/// PromQL for the highest value of each group and topic in a range, whichever brokers coordinated the group.
+macro_rules! highest {
+    ($range:literal) => {
+        concat!("max by (job, group, topic) (max_over_time(", $range, "))")
+    };
+}
+
 /// The groups that this broker coordinates.
 pub(super) const GROUPS: &[Metric] = &[
     Metric {
@@ -178,6 +192,46 @@ pub(super) const GROUPS: &[Metric] = &[
             "short",
             "topk(10, max by (group, topic) (@{}))",
         )],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_group_lag_seconds",
+        labels: &["group", "topic"],
+        help: "Time for which the oldest unconsumed record has waited; absent while that is \
+               unknown for a partition.",
+        read: |node, out| {
+            for it in &node.groups {
+                if let Some(time) = it.sum.time.exact() {
+                    out.put(&it.labels(), time.as_millis() as f64 / 1e3);
+                }
+            }
+        },
+        panels: &[Graph("Lag in time, top groups", "s", "topk(10, max by (group, topic) (@{}))")],
+        alerts: &[Alert {
+            name: "GroupLagGrowing",
+            // While a group works off a burst, its lag in time grows. So the low points of its lag in
+            // records decide: those of ten minutes, or of hours for a producer that writes seldom.
+            query: concat!(
+                lowest!("@[5m]"),
+                " > 300 and (",
+                lowest!("ringbolt_group_lag_records[10m]"),
+                " > ",
+                lowest!("ringbolt_group_lag_records[10m] offset 10m"),
+                " or ",
+                lowest!("ringbolt_group_lag_records[1h]"),
+                " > (",
+                lowest!("ringbolt_group_lag_records[1h] offset 1h"),
+                " > ",
+                lowest!("ringbolt_group_lag_records[1h] offset 2h"),
+                ")) and ",
+                highest!("ringbolt_group_active[5m]"),
+                " == 1"
+            ),
+            minutes: 20,
+            is_critical: false,
+            summary: "Group <group> is over 5 minutes behind in <topic>, and its lag keeps growing.",
+            incident: Some("growing-lag"),
+        }],
         ..PLAIN
     },
     Metric {
@@ -217,6 +271,24 @@ pub(super) const GROUPS: &[Metric] = &[
         read: |node, out| {
             node.groups.iter().for_each(|it| out.put(&it.labels(), u8::from(it.is_active)))
         },
+        alerts: &[Alert {
+            name: "GroupMembersGone",
+            // Lag that consists of transaction markers has a time of 0. An unknown time does not.
+            query: concat!(
+                highest!(r#"@{group!="(other)"}[5m]"#),
+                " == 0 and ",
+                highest!("@[6h]"),
+                " == 1 and ",
+                lowest!("ringbolt_group_lag_records[5m]"),
+                " > 0 unless ",
+                lowest!("ringbolt_group_lag_seconds[5m]"),
+                " == 0"
+            ),
+            minutes: 10,
+            is_critical: false,
+            summary: "Group <group> has lost all its members, and records of <topic> wait for it.",
+            incident: Some("members-gone"),
+        }],
         ..PLAIN
     },
     Metric {
