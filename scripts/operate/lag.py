@@ -14,11 +14,13 @@ import sys
 import tempfile
 import time
 import urllib.request
+from collections.abc import Iterable
+from typing import Any
 
 from browser import Browser
 from confluent_kafka import Consumer, Producer, TopicPartition
 from console_truth import shoot, visit
-from nodes import Cluster, run, until
+from nodes import Cluster, Node, run, until
 
 HOUR = 3600
 BEGUN = int(time.time())
@@ -27,16 +29,17 @@ BEGUN = int(time.time())
 class Broker:
     """The command line and a real client against one address."""
 
-    def __init__(self, address, *flags):
+    def __init__(self, address: str, *flags: object) -> None:
         self.flags, self.client = ["-b", address, *flags], {"bootstrap.servers": address, "log_level": 0}
 
-    def __call__(self, words, **options):
-        return run(*words.split(), *self.flags, **options)
+    def __call__(self, words: str, **options: Any) -> str:
+        return str(run(*words.split(), *self.flags, **options))
 
-    def describe(self, group):
+    def describe(self, group: str) -> Any:
         return json.loads(self(f"group describe {group} --format json"))
 
-    def write(self, topic, hours_ago, partitions=(0,), value=b"x", key=None, producer=None):
+    def write(self, topic: str, hours_ago: list[int], partitions: Iterable[int] = (0,), value: bytes = b"x", key: bytes | None = None,
+              producer: Producer | None = None) -> None:
         """One batch in each partition, with a record for each age."""
         producer = producer or Producer(self.client | {"linger.ms": 1000, "message.max.bytes": 1 << 21})
         for partition in partitions:
@@ -44,13 +47,13 @@ class Broker:
                 producer.produce(topic, value, key, partition, timestamp=(BEGUN - hours * HOUR) * 1000)
         assert producer.flush(90) == 0
 
-    def commit(self, group, topic, *offsets):
+    def commit(self, group: str, topic: str, *offsets: int) -> None:
         consumer = Consumer(self.client | {"group.id": group})
         consumer.commit(offsets=[TopicPartition(topic, *it) for it in enumerate(offsets)], asynchronous=False)
         consumer.close()
 
 
-def hours(seconds):
+def hours(seconds: float | None) -> float | None:
     """The age that `write` gave the record, 0 without lag, or None."""
     if not seconds:
         return seconds
@@ -59,25 +62,25 @@ def hours(seconds):
     return age
 
 
-def get(node, path, login=""):
+def get(node: Node, path: str, login: str = "") -> str:
     headers = {"Authorization": "Basic " + base64.b64encode(login.encode()).decode()} if login else {}
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(urllib.request.Request(node.http + path, headers=headers)) as response:
-        return response.read().decode()
+        return str(response.read().decode())
 
 
-def metric(nodes, name, label=""):
+def metric(nodes: Iterable[Node], name: str, label: str = "") -> Any:
     lines = [line for node in nodes for line in get(node, "/metrics").splitlines()]
     found = [float(it.split()[-1]) for it in lines if it.startswith(f"ringbolt_{name}") and label in it]
     return sum(found) if found else None
 
 
-def sampled(nodes, group, want):
+def sampled(nodes: Iterable[Node], group: str, want: int | None) -> None:
     label = f'group="{group}"'
     until(lambda: metric(nodes, "group_lag_records", label) is not None and hours(metric(nodes, "group_lag_seconds", label)) == want,
           f"the metric of {group}")
 
 
-def backlogs(rb):
+def backlogs(rb: Broker) -> dict[str, int | None]:
     """Makes groups, and checks `group describe`. Returns the lag of each in hours."""
     for topic, partitions in ("orders", 2), ("large", 8), ("paid", 1), ("open", 1), ("trimmed", 1), ("ahead", 1), ("timeless", 1):
         rb(f"topic create {topic} -p {partitions} -c retention.ms=-1 -c message.timestamp.after.max.ms={10 * HOUR * 1000}")
@@ -116,7 +119,7 @@ def backlogs(rb):
     return wanted
 
 
-def many(rb, partitions=2000):
+def many(rb: Broker, partitions: int = 2000) -> None:
     rb(f"topic create wide -p {partitions} --request-timeout 120s")
     rb.write("wide", [3, 2], range(partitions), os.urandom(3000))
     rb.commit("wide", "wide", *[1] * partitions)
@@ -126,7 +129,7 @@ def many(rb, partitions=2000):
     assert [hours(it["lag_seconds"]) for it in described["offsets"]] == [2] * partitions
 
 
-def trial_backlogs():
+def trial_backlogs() -> None:
     with Cluster(1, {"log.cleaner.backoff.ms": 200}) as cluster, Browser() as tab:
         rb = Broker(cluster.bootstrap)
         wanted = backlogs(rb)
@@ -134,7 +137,12 @@ def trial_backlogs():
         for age in 12, 11:
             rb.write("table", [age], key=b"same")
         rb.commit("compacted", "table", 0)
-        until(lambda: rb.write("table", [1], key=b"other") or hours(rb.describe("compacted")["lag_seconds"]) == 11, "compaction")
+
+        def is_compacted() -> bool:
+            rb.write("table", [1], key=b"other")
+            return hours(rb.describe("compacted")["lag_seconds"]) == 11
+
+        until(is_compacted, "compaction")
         rb("group reset workers --share --topic orders --to-offset 2 --yes")
         assert hours(rb.describe("workers")["lag_seconds"]) == 26
         consumed = metric(cluster, "topic_fetched_bytes_total")
@@ -161,13 +169,13 @@ def trial_backlogs():
         assert until(lambda: metric(cluster, "group_lag_seconds", '"quiet"')) <= time.time() - BEGUN
 
 
-def trial_many():
+def trial_many() -> None:
     with Cluster() as cluster:
         many(Broker(cluster.bootstrap))
         sampled(cluster, "wide", 2)
 
 
-def trial_bucket():
+def trial_bucket() -> None:
     with tempfile.TemporaryDirectory() as root, Cluster(1, {
             "remote.log.storage.system.enable": "true", "rsm.config.storage.root": root,
             "remote.log.manager.task.interval.ms": 200, "remote.log.upload.interval.ms": 1000,
@@ -185,7 +193,7 @@ def trial_bucket():
         assert hours(rb.describe("archive")["lag_seconds"]) == 40
 
 
-def trial_failover():
+def trial_failover() -> None:
     with Cluster(3, {"offsets.topic.num.partitions": 1, "default.replication.factor": 3}) as cluster:
         rb = Broker(cluster.bootstrap)
         rb("topic create safe -p 1")
@@ -204,7 +212,7 @@ def trial_failover():
         assert "at least 2 h" in rb("group describe partly") and metric(others, "group_lag_seconds", '"partly"') is None
 
 
-def trial_rights():
+def trial_rights() -> None:
     cluster = Cluster(1, {"sasl.enabled.mechanisms": "PLAIN", "super.users": "User:root",
                           "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"})
     node, module = cluster[1], "org.apache.kafka.common.security.plain.PlainLoginModule required"
