@@ -8,6 +8,7 @@ from collections.abc import Callable
 Curve = Callable[[int], int]
 UP = {"build_info": "1x30"}
 DISK = {'log_dir_capacity_bytes dir="/d"': "1000x30"}
+THREE = {"brokers": "3x30"}
 FREE = 'log_dir_usable_bytes dir="/d"'
 GROUP = ' group="g",topic="t"'
 # The alert, the series that decides, its bad and its good values by the minute, and other series.
@@ -32,6 +33,10 @@ CASES = [
     ("DiskDead", 'log_dir_offline dir="/d"', "0x29 1", "0x30", {}),
     ("DiskStalled", 'log_dir_stalled dir="/d"', "0x27 1 0 0", "0x20 1 0x9", {}),
     ("DiskSlow", 'log_dir_probe_seconds dir="/d"', "0.5x30", "0.15x30", {f'log_dir_probe_seconds dir="/{it}"': "0.02x30" for it in "ef"}),
+    ("DiskSlow", 'log_dir_late_ratio dir="/d"', "0.4x30", "0.09x30", THREE),
+    ("DiskSlow", "brokers", "3x30", "1x30", {'log_dir_late_ratio dir="/d"': "0.4x30"}),
+    ("FollowerSlow", 'follower_late_ratio follower="3"', "0.4x30", "0x28 0.4 0.4", THREE),
+    ("FollowerSlow", 'follower_late_ratio follower="2"', "0.05x30", "0.7x30", {'follower_late_ratio follower="3"': "0.9x30", **THREE}),
     ("BrokerCutOff", "partitions_resigned", "1x30", "0x29 1", {}),
     ("BrokerUnreached", "leader_handovers_total", "0x27 4x3", "0 4x29", {}),
     ("ElectionWaits", "replicas_awaiting_logs", "1x30", "0x29 1", {}),

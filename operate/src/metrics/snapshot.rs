@@ -32,6 +32,8 @@ pub(super) const GROUPS_MAX: usize = 250;
 pub(super) const GROUP_NAME_BYTES_MAX: usize = 14 << 10;
 /// Longest name of a group with series of its own, in bytes.
 pub(super) const GROUP_LABEL_BYTES_MAX: usize = 255;
+/// Most followers with a series of their lateness.
+const LATE_FOLLOWERS_MAX: usize = 64;
 /// Most pairs of API and error with series of their own.
 pub(super) const ERRORS_MAX: usize = 200;
 /// How long a scrape waits for the shards.
@@ -71,6 +73,8 @@ pub(super) struct Dir {
     pub space: Option<(u64, u64)>,
     pub health: DirHealth,
     pub totals: Totals,
+    /// See [`Metrics::late_dirs`].
+    pub late_percent: u8,
 }
 
 /// A broker's bucket, and the tiered partitions that it leads.
@@ -196,7 +200,9 @@ impl Snapshot {
                 .and_then(|(_, id)| system::cpu_seconds(id))
                 .unwrap_or(f64::NAN),
         });
-        let dirs = node.dirs.all.iter().map(|dir| Dir {
+        let late_dirs = metrics.late_dirs();
+        let dirs = node.dirs.all.iter().enumerate().map(|(at, dir)| Dir {
+            late_percent: late_dirs.get(&at).copied().unwrap_or(0),
             path: dir.path.display().to_string(),
             has_failed: dir.has_failed(),
             space: if dir.has_failed() { None } else { system::space(&dir.path) },
@@ -246,6 +252,15 @@ impl Snapshot {
     /// The quorum, on a controller.
     pub(super) fn quorum(&self) -> Option<&Status> {
         self.surveys.iter().find_map(|survey| survey.quorum.as_ref())
+    }
+
+    /// The percentage of [`Metrics::late_followers`] for the [`LATE_FOLLOWERS_MAX`] latest followers.
+    pub(super) fn late_followers(&self) -> Vec<(BrokerId, u8)> {
+        let known = self.surveys.iter().flat_map(|it| &it.follower_lag).map(|(id, _)| (*id, 0));
+        let mut all = Vec::from_iter(BTreeMap::from_iter(known.chain(self.metrics.late_followers())));
+        all.sort_by_key(|(_, percent)| std::cmp::Reverse(*percent));
+        all.truncate(LATE_FOLLOWERS_MAX);
+        all
     }
 
     /// The number of requests by API.

@@ -61,6 +61,7 @@ fn the_largest_page_fits_in_a_mebibyte() {
             totals: Default::default(),
             path: format!("{n:64}"),
             has_failed: false,
+            late_percent: 99,
             health: Default::default(),
             space: Some((BIG, BIG)),
         };

@@ -7,6 +7,23 @@ use coordinator::controller::DirState;
 use crate::metrics::row::Panel::{Graph, Trouble};
 use crate::metrics::row::{Alert, Metric, PLAIN};
 
+/// PromQL for a lateness of at least a tenth, and of over four times the mean of the other brokers: the rule of the status.
+/// `$brokers` has one series for each broker.
+macro_rules! stands_out {
+    ($late:literal, $brokers:literal) => {
+        concat!(
+            $late,
+            " >= 0.1 > on (job) group_left 4 * sum by (job) (",
+            $brokers,
+            ") / (3 + max by (job) (ringbolt_brokers))"
+        )
+    };
+}
+
+fn ratio(percent: u8) -> f64 {
+    f64::from(percent) / 100.0
+}
+
 /// Sick disks, damaged or lost data, hanging transactions, wrong clocks, and brokers that are cut off.
 pub(super) const HEALING: &[Metric] = &[
     Metric {
@@ -35,11 +52,41 @@ pub(super) const HEALING: &[Metric] = &[
         panels: &[Graph("Disk probe, median", "s", "max by (instance, dir) (@{})")],
         alerts: &[Alert {
             name: "DiskSlow",
-            query: "@ > 0.1 and @ > on (job) group_left 10 * quantile by (job) (0.5, @)",
+            query: concat!(
+                "@ > 0.1 and @ > on (job) group_left 10 * quantile by (job) (0.5, @) or ",
+                stands_out!(
+                    "ringbolt_log_dir_late_ratio",
+                    "max by (job, instance) (ringbolt_log_dir_late_ratio)"
+                )
+            ),
             minutes: 5,
             is_critical: false,
-            summary: "<dir> on <instance> is more than ten times slower than the other disks.",
+            summary: "<dir> on <instance> is far slower than the other disks.",
             incident: Some("stalled-disk"),
+        }],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_log_dir_late_ratio",
+        labels: &["dir"],
+        help: "The part of the last half minute in which a log directory has again and again kept producers waiting for 100 ms or more.",
+        read: |node, out| out.each(node.dirs.iter().map(|it| (&it.path, ratio(it.late_percent)))),
+        panels: &[Graph("Disks, time late", "percentunit", "max by (instance, dir) (@{})")],
+        ..PLAIN
+    },
+    Metric {
+        name: "ringbolt_follower_late_ratio",
+        labels: &["follower"],
+        help: "That part for an in-sync follower that keeps this broker's records uncommitted; the 64 latest followers.",
+        read: |node, out| out.each(node.late_followers().into_iter().map(|(id, it)| (id, ratio(it)))),
+        panels: &[Graph("Followers, time late", "percentunit", "max by (follower) (@{})")],
+        alerts: &[Alert {
+            name: "FollowerSlow",
+            query: stands_out!("max by (job, follower) (@)", "max by (job, follower) (@)"),
+            minutes: 2,
+            is_critical: false,
+            summary: "Broker <follower> is a slow follower, and delays acks=all and consumers.",
+            incident: Some("slow-requests"),
         }],
         ..PLAIN
     },
