@@ -8,13 +8,14 @@ use std::process::Command;
 use std::slice;
 use std::time::{Duration, Instant};
 
+use client::ClientError;
 use client::admin::{self, Admin};
-use client::{Client, ClientError};
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 use wire::metadata::MetadataRequest;
 
 use crate::access::{self, Access};
+use crate::connection::{CLIENT_ID, Client, connect};
 use crate::error::{PerfError, system};
 use crate::machine;
 use crate::model_disk::{Model, ModelDisk};
@@ -23,14 +24,8 @@ use crate::topic::owned;
 
 /// Between two attempts to connect to a broker that starts.
 const RETRY: Duration = Duration::from_micros(500);
-/// How long a response may take before the run is given up.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// How long the admin client repeats a call, and waits for a response.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(80);
-
-/// Name by which brokers know this client.
-pub const CLIENT_ID: &str = "ringbolt-perf";
 
 /// Which broker to measure.
 #[derive(clap::Args, Debug, Clone, Default)]
@@ -269,15 +264,6 @@ impl Broker {
     }
 }
 
-/// Connects to a broker that runs, and logs in.
-pub fn connect(address: &str) -> Result<Client, PerfError> {
-    let Some(connector) = access::connector() else {
-        return Ok(Client::connect(address, CLIENT_ID, ANSWER_TIMEOUT)?);
-    };
-    let client = Client::connect_over(connector, address, CLIENT_ID, ANSWER_TIMEOUT);
-    client.map_err(|error| PerfError::Broker(format!("{address}: {error}")))
-}
-
 /// An admin client that asks the broker at this address first.
 pub fn admin(address: &str) -> Admin {
     Admin::new(admin::Target {
@@ -292,14 +278,24 @@ pub fn reach(list: &str) -> Result<String, PerfError> {
     let mut failures = Vec::new();
     for address in access::target(list).bootstrap {
         let request = MetadataRequest { topics: Some(Vec::new().into()), ..Default::default() };
-        match connect(&address).map(|mut client| client.call(&request).map(drop)) {
-            Ok(Ok(())) => return Ok(address),
-            Ok(Err(error @ (ClientError::Closed | ClientError::Io(_)))) => {
-                failures.push(format!("{address}: {error}; it may want a login"));
+        let mut client = match connect(&address) {
+            Ok(client) => client,
+            Err(error) => {
+                failures.push(error.to_string());
+                continue;
             }
-            Ok(Err(error)) => failures.push(format!("{address}: {error}")),
-            Err(PerfError::Broker(why)) => failures.push(why),
-            Err(error) => return Err(error),
+        };
+        match client.call(&request) {
+            Ok(_) => return Ok(address),
+            Err(
+                error @ PerfError::Connection {
+                    source: ClientError::Closed | ClientError::Io(_),
+                    ..
+                },
+            ) => {
+                failures.push(format!("{error}; it may want a login"));
+            }
+            Err(error) => failures.push(error.to_string()),
         }
     }
     Err(PerfError::Usage(match failures.is_empty() {

@@ -3,10 +3,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::Client;
 use wire::ErrorCode;
 use wire::find_coordinator::FindCoordinatorRequest;
 
+use crate::connection::Client;
 use crate::error::{PerfError, accepted};
 
 /// How long a coordinator may return retriable errors.

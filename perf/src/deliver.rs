@@ -7,12 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use client::Client;
 use serde::{Deserialize, Serialize};
 use wire::fetch::{FetchRequest, FetchResponse};
 use wire::{ErrorCode, fetch};
 
-use crate::broker::connect;
+use crate::connection::{Client, connect};
 use crate::error::{PerfError, accepted};
 use crate::latency::Latencies;
 use crate::load::{self, Clock, Run};

@@ -17,7 +17,23 @@ pub enum PerfError {
         /// The system's error.
         source: io::Error,
     },
-    /// A connection to a broker.
+    /// The connection to a broker failed.
+    #[error("broker {broker}: {source}")]
+    Connection {
+        /// The broker's address.
+        broker: String,
+        /// The connection's error.
+        source: ClientError,
+    },
+    /// A step of a run failed.
+    #[error("{step}: {source}")]
+    During {
+        /// The system, and what was done with it.
+        step: String,
+        /// The step's error.
+        source: Box<PerfError>,
+    },
+    /// A broker lacks an API, or its response cannot be decoded.
     #[error(transparent)]
     Client(#[from] ClientError),
     /// A call of the admin client.
@@ -62,6 +78,11 @@ pub fn system(what: impl Into<String>) -> impl FnOnce(io::Error) -> PerfError {
 /// The same for something that is done to a file or a directory.
 pub fn named(doing: &str, path: &Path) -> impl FnOnce(io::Error) -> PerfError {
     system(format!("{doing} {}", path.display()))
+}
+
+/// Adds the step of a run to an error.
+pub fn during(step: impl Into<String>) -> impl FnOnce(PerfError) -> PerfError {
+    move |source| PerfError::During { step: step.into(), source: source.into() }
 }
 
 /// `Ok` for no error, else the refusal of `what`.

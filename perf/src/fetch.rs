@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
-use client::{Answer, Client, ClientError};
+use client::{Answer, ClientError};
 use wire::encode_request;
 use wire::fetch::{FetchRequest, FetchResponse, RequestPartition, RequestTopic};
 use wire::list_offsets::EARLIEST;
 use wire::produce::ProduceRequest;
 
-use crate::broker::{self, BrokerArgs, CLIENT_ID, Target};
+use crate::broker::{BrokerArgs, Target};
+use crate::connection::{CLIENT_ID, Client, connect};
 use crate::error::{PerfError, accepted, system};
 use crate::latency::median;
 use crate::load::{self, Ask, Lane, Pace, Run, Take};
@@ -159,7 +160,7 @@ fn write(
     count: usize,
 ) -> Result<(), PerfError> {
     const AHEAD: usize = 8;
-    let client = broker::connect(leader)?;
+    let client = connect(leader)?;
     let version = topic.version_of::<ProduceRequest<'_>>(&client, 12)?;
     let (mut sender, mut receiver) = client.split();
     let mut frame = produce_frame(topic, partition, Acks::All, batch, version);
@@ -184,7 +185,7 @@ fn lanes(
 ) -> Result<Vec<Lane>, PerfError> {
     let mut lanes = Vec::new();
     for route in topic.routes(connections) {
-        let mut client = broker::connect(&route.leader)?;
+        let mut client = connect(&route.leader)?;
         let version = topic.version_of::<FetchRequest<'_>>(&client, 12)?;
         let mut ask = FetchAsk {
             topic: topic.clone(),

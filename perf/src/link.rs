@@ -13,7 +13,8 @@ use wire::produce::{ProduceRequest, ProduceResponse};
 
 use crate::acks::kafka;
 use crate::acks::system::{System, Wanted, Ways};
-use crate::broker::{self, connect};
+use crate::broker;
+use crate::connection::connect;
 use crate::error::{PerfError, system};
 use crate::process::Process;
 use crate::produce::{Acks, first_error, produce_request};

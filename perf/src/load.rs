@@ -11,12 +11,12 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::{Answer, Client, ClientError};
+use client::Answer;
 use nix::errno::Errno;
 use nix::poll::{PollFlags, ppoll};
 use serde::{Deserialize, Serialize};
 
-use crate::broker::ANSWER_TIMEOUT;
+use crate::connection::{ANSWER_TIMEOUT, Client, failed_at, timed_out};
 use crate::error::{PerfError, system};
 use crate::latency::{Seconds, Timings};
 use crate::machine;
@@ -85,6 +85,8 @@ pub trait Take: Send {
 
 /// One connection with what it does.
 pub struct Lane {
+    /// The broker's address, for errors.
+    pub broker: String,
     /// The connection.
     pub channel: Channel,
     /// Its requests.
@@ -96,8 +98,11 @@ pub struct Lane {
 impl Lane {
     /// Takes over the connection of a client that has logged in.
     pub fn new(client: Client, ask: Box<dyn Ask>, take: Box<dyn Take>) -> Result<Lane, PerfError> {
+        let broker = client.broker().to_owned();
         let (socket, tls) = client.into_socket();
-        Ok(Lane { channel: Channel::new(socket, tls).map_err(ClientError::from)?, ask, take })
+        let channel =
+            Channel::new(socket, tls).map_err(|error| failed_at(&broker)(error.into()))?;
+        Ok(Lane { broker, channel, ask, take })
     }
 }
 
@@ -295,12 +300,12 @@ fn event_loop(mut connections: Vec<Connection>, clock: Clock) -> Result<Part, Pe
         let mut wake_at = u64::MAX;
         waiting.clear();
         for (at, connection) in connections.iter_mut().enumerate() {
-            connection.send_due(now, &mut part)?;
+            connection.send_due(now, &mut part).map_err(|error| connection.name_in(error))?;
             wake_at = wake_at.min(connection.next_send().unwrap_or(u64::MAX));
             if let Some(since) = connection.waiting_since() {
                 let deadline = since + ANSWER_TIMEOUT.as_nanos() as u64;
                 if deadline <= now {
-                    return Err(PerfError::Broker(format!("no response in {ANSWER_TIMEOUT:?}")));
+                    return Err(timed_out(connection.broker()));
                 }
                 wake_at = wake_at.min(deadline);
                 waiting.push(at);
@@ -318,7 +323,8 @@ fn event_loop(mut connections: Vec<Connection>, clock: Clock) -> Result<Part, Pe
         }
         let events = polled.iter().map(|fd| fd.revents().unwrap_or(PollFlags::POLLERR));
         for (&at, events) in waiting.iter().zip(Vec::from_iter(events)) {
-            connections[at].on_ready(events, &mut part)?;
+            let connection = &mut connections[at];
+            connection.on_ready(events, &mut part).map_err(|error| connection.name_in(error))?;
         }
     }
 }

@@ -23,6 +23,7 @@ mod acks;
 mod acls;
 mod broker;
 mod cluster;
+mod connection;
 mod coordinator;
 mod counts;
 mod deliver;

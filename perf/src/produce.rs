@@ -10,7 +10,8 @@ use wire::produce::{
 };
 use wire::{ErrorCode, Records, encode_request};
 
-use crate::broker::{self, BrokerArgs, CLIENT_ID, Target};
+use crate::broker::{BrokerArgs, Target};
+use crate::connection::{CLIENT_ID, connect};
 use crate::deliver::{self, Delivered};
 use crate::error::{PerfError, accepted};
 use crate::latency::Latencies;
@@ -239,7 +240,7 @@ pub fn lanes(
 ) -> Result<Vec<Lane>, PerfError> {
     let mut lanes = Vec::new();
     for route in topic.routes(load.connections) {
-        let client = broker::connect(&route.leader)?;
+        let client = connect(&route.leader)?;
         let version = topic.version_of::<ProduceRequest<'_>>(&client, 12)?;
         let frame = |&index: &i32| {
             let bytes = produce_frame(topic, index, acks, batch, version);
@@ -273,7 +274,7 @@ pub fn produce_request<'a>(
 
 /// Writes a batch `count` times to the first partition with acks=all, and waits for each answer.
 pub fn write_in_turn(topic: &Topic, batch: &[u8], count: usize) -> Result<(), PerfError> {
-    let mut client = broker::connect(&topic.leaders[0])?;
+    let mut client = connect(&topic.leaders[0])?;
     let version = topic.version_of::<ProduceRequest<'_>>(&client, 12)?;
     let request = produce_request(topic, 0, Acks::All, batch);
     (0..count).try_for_each(|_| first_error(&client.call_in(&request, version)?))

@@ -6,7 +6,6 @@ use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
-use client::Client;
 use engine::batch::{BatchBuilder, NewRecord, Producer, Sequence};
 use engine::ids::{ProducerEpoch, ProducerId};
 use engine::time::Timestamp;
@@ -17,7 +16,8 @@ use wire::offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use wire::produce::{ProduceRequest, RequestPartition, RequestTopic};
 use wire::{ErrorCode, Records};
 
-use crate::broker::{self, Broker, Launcher, OwnArgs};
+use crate::broker::{Broker, Launcher, OwnArgs};
+use crate::connection::{Client, connect};
 use crate::coordinator::{find, insist};
 use crate::error::{PerfError, system};
 use crate::report::{Report, verdict};
@@ -64,7 +64,7 @@ type Add = fn(&mut Client, &str, usize) -> Result<Option<Client>, PerfError>;
 
 /// Each kind with its usual number on one broker.
 const KINDS: [(&str, usize, Add); 4] = [
-    ("connections", 800, |_, address, _| broker::connect(address).map(Some)),
+    ("connections", 800, |_, address, _| connect(address).map(Some)),
     ("producers of one partition", 10_000, add_producer),
     ("groups with one offset", 10_000, add_group),
     ("transactional ids", 25_000, add_transactional_id),
@@ -138,7 +138,7 @@ fn used(broker: &Broker) -> Result<(Duration, u64), PerfError> {
 fn add_all(broker: &Broker, add: Add, numbers: Range<usize>) -> Result<Vec<Client>, PerfError> {
     let address = broker.address();
     let work = |worker: usize| {
-        let (mut client, mut open) = (broker::connect(address)?, Vec::new());
+        let (mut client, mut open) = (connect(address)?, Vec::new());
         for number in numbers.clone().skip(worker).step_by(WORKERS) {
             open.extend(add(&mut client, address, number)?);
         }

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::Client;
 use client::admin::{Alter, Resource};
 use wire::ErrorCode;
 use wire::find_coordinator::GROUP;
@@ -20,6 +19,7 @@ use wire::share_fetch::{
 use wire::share_group_heartbeat::ShareGroupHeartbeatRequest;
 
 use crate::acks::system::{self, System, Wanted, Ways, warm_up};
+use crate::connection::Client;
 use crate::error::{PerfError, accepted};
 use crate::latency::{Latencies, median};
 use crate::produce::{Acks, first_error, produce_request};

@@ -4,10 +4,11 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::{Client, ClientError};
+use client::ClientError;
 use wire::produce::{ProduceRequest, ProduceResponse};
 
-use crate::broker::{self, Broker, Launcher, OwnArgs};
+use crate::broker::{Broker, Launcher, OwnArgs};
+use crate::connection::{Client, connect};
 use crate::error::PerfError;
 use crate::latency::Latencies;
 use crate::load::{self, Pace, Run};
@@ -225,7 +226,7 @@ fn write_until_acked(client: &mut Client, topic: &Topic, partition: i32) -> Resu
 pub fn write_to_each(topic: &Topic, acks: Acks) -> Result<(), PerfError> {
     let batch = batch_of(200).expect("there is one of 200 bytes");
     for route in topic.routes(topic.leaders.len().min(4)) {
-        let client = broker::connect(&route.leader)?;
+        let client = connect(&route.leader)?;
         let version = topic.version_of::<ProduceRequest<'_>>(&client, 12)?;
         let (mut sender, mut receiver) = client.split();
         for &partition in &route.partitions {

@@ -148,7 +148,7 @@ fn evict(nodes: &Nodes, topic: &Topic) -> Result<Vec<i64>, PerfError> {
 
 /// Fetches once, and returns the bytes and the next offset.
 fn read(
-    client: &mut client::Client,
+    client: &mut crate::connection::Client,
     topic: &Topic,
     partition: usize,
     at: i64,

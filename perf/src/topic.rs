@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use client::{Client, ClientError, admin};
+use client::{ClientError, admin};
 use engine::ids::TopicId;
 use wire::create_topics::{CreateTopicsRequest, RequestConfig};
 use wire::delete_topics::DeleteTopicsRequest;
@@ -17,7 +17,7 @@ use wire::metadata::MetadataRequest;
 use wire::{ErrorCode, Request, create_topics, delete_topics, list_offsets, metadata};
 
 use crate::access;
-use crate::broker::connect;
+use crate::connection::{Client, connect};
 use crate::error::{PerfError, accepted};
 
 pub mod owned;
@@ -165,7 +165,9 @@ pub fn wait(client: &mut Client, name: &str, partitions: usize) -> Result<Topic,
             Some(topic) => match ends(&topic) {
                 Ok(_) => return Ok(topic),
                 // A leader that cannot be reached on a running cluster will not come soon.
-                Err(error @ PerfError::Broker(_)) => return Err(error),
+                Err(error @ PerfError::Connection { .. }) if access::connector().is_some() => {
+                    return Err(error);
+                }
                 Err(error) => format!("{name} is not usable after {PATIENCE:?}: {error}"),
             },
         };

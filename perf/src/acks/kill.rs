@@ -6,11 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use client::Client;
-
 use super::promise::Promise;
 use super::turns::Bench;
-use crate::broker::connect;
+use crate::connection::{Client, connect};
 use crate::deliver::read_all;
 use crate::error::PerfError;
 use crate::load::Lane;
@@ -84,7 +82,7 @@ fn write(
         let answer = match sender.send_frame(frame).and_then(|_| receiver.receive()) {
             Ok(answer) => answer,
             Err(_) if killed.load(Ordering::Acquire) => return Ok(sequence),
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(error),
         };
         take.take(answer)?;
         sequence += 1;

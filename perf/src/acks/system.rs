@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use client::Client;
 use client::admin::Admin;
 use nix::sys::signal::Signal;
 use wire::metadata::MetadataRequest;
@@ -15,7 +14,8 @@ use wire::metadata::MetadataRequest;
 use super::key_store::KeyStore;
 use super::variant::Variant;
 use super::{kafka, ringbolt};
-use crate::broker::{DataDir, connect, free_ports};
+use crate::broker::{DataDir, free_ports};
+use crate::connection::{Client, connect};
 use crate::device::Device;
 use crate::error::{PerfError, system};
 use crate::machine;

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::Client;
-
 use super::layout;
 use super::metrics::Source;
 use super::promise::Promise;
 use super::stages::Scrape;
 use super::system::System;
+use crate::connection::Client;
 use crate::device::budget::Budget;
 use crate::error::PerfError;
 use crate::histogram::Encoded;

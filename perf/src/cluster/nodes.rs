@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use client::Client;
 use client::admin::Admin;
 use nix::sys::signal::Signal;
 
 use crate::broker::{self, DataDir, binary, free_ports};
+use crate::connection::{Client, connect};
 use crate::error::PerfError;
 use crate::files;
 use crate::process::{Process, await_ready};
@@ -108,7 +108,7 @@ impl Nodes {
 
     /// A connection to a broker.
     pub fn connect(&self, id: i32) -> Result<Client, PerfError> {
-        broker::connect(&self.address(id))
+        connect(&self.address(id))
     }
 
     /// An admin client that asks it first.

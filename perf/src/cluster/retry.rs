@@ -7,12 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use client::Client;
 use wire::ErrorCode;
 use wire::produce::{ProduceRequest, ProduceResponse};
 
 use super::nodes::{BROKERS, Nodes};
-use crate::broker::CLIENT_ID;
+use crate::connection::{Client, connect_within};
 use crate::error::PerfError;
 use crate::produce::{Acks, produce_request};
 use crate::template::batch_of;
@@ -160,8 +159,7 @@ impl Writer {
     fn attempt(&mut self) -> Result<Attempt, PerfError> {
         let (at, count) = (self.leader, self.addresses.len());
         if self.clients[at].is_none() {
-            self.clients[at] =
-                Client::connect(&self.addresses[at].1, CLIENT_ID, ANSWER_TIMEOUT).ok();
+            self.clients[at] = connect_within(&self.addresses[at].1, ANSWER_TIMEOUT).ok();
         }
         let Some(client) = &mut self.clients[at] else {
             // The broker is not running.

@@ -4,12 +4,12 @@ use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::Client;
 use client::admin::{Admin, Election, Partition, To, TopicPartition, all, only};
 use wire::ErrorCode;
 use wire::create_topics::{Assignment, CreateTopicsRequest, RequestTopic};
 
 use super::nodes::{BROKERS, Nodes};
+use crate::connection::Client;
 use crate::error::{PerfError, accepted};
 use crate::topic::{self, Topic};
 

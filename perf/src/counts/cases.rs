@@ -1,11 +1,10 @@
 //! The requests that are counted, one at a time.
 
-use client::Client;
 use wire::fetch::FetchRequest;
 use wire::produce::ProduceRequest;
 use wire::{Records, fetch, produce};
 
-use crate::broker::connect;
+use crate::connection::{Client, connect};
 use crate::error::{PerfError, accepted};
 use crate::template::marked_batch;
 use crate::topic::{self, Topic};

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::Client;
 use wire::Array;
 use wire::consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 
 use super::member::Group;
 use super::share::is_whole;
+use crate::connection::Client;
 use crate::error::{PerfError, accepted};
 
 /// How long a member may take to revoke partitions.

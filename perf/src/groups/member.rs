@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::Client;
 use wire::ErrorCode;
 use wire::find_coordinator::GROUP;
 use wire::heartbeat::HeartbeatRequest;
@@ -13,7 +12,8 @@ use wire::leave_group::{LeaveGroupRequest, MemberIdentity};
 use wire::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 
 use super::share::{assigned, assignment, round_robin, subscription};
-use crate::broker::{self, Target};
+use crate::broker::Target;
+use crate::connection::{Client, connect};
 use crate::coordinator;
 use crate::error::{PerfError, accepted};
 use crate::topic::Topic;
@@ -47,7 +47,7 @@ impl Group {
 
     /// A connection to its coordinator.
     pub fn connect(&self) -> Result<Client, PerfError> {
-        broker::connect(&self.coordinator)
+        connect(&self.coordinator)
     }
 }
 

@@ -11,7 +11,7 @@ use wire::offset_commit::{
 };
 
 use super::member::{Group, Member};
-use crate::broker::CLIENT_ID;
+use crate::connection::CLIENT_ID;
 use crate::error::{PerfError, accepted};
 use crate::load::{Ask, Lane, Take};
 use crate::template::Mark;

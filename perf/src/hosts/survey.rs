@@ -7,14 +7,15 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::{Answer, Client};
+use client::Answer;
 use wire::api_versions::ApiVersionsRequest;
 use wire::produce::ProduceRequest;
 
 use super::messages::{Order, Path, Reply, Route};
 use super::remote::Remote;
 use super::{Hosts, ask_all};
-use crate::broker::{DataDir, connect};
+use crate::broker::DataDir;
+use crate::connection::{Client, connect};
 use crate::device::baseline;
 use crate::device::budget::Budget;
 use crate::error::{PerfError, named};

@@ -7,7 +7,7 @@ use std::thread;
 use super::messages::{self, GREETING, HEARTBEAT, Order, Reply, Share};
 use super::survey;
 use crate::acks::metrics;
-use crate::broker::connect;
+use crate::connection::connect;
 use crate::error::PerfError;
 use crate::load::Clock;
 use crate::machine::{self, Noise};

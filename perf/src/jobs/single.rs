@@ -1,12 +1,12 @@
 //! The jobs on one node.
 
-use client::Client;
 use wire::create_topics::CreateTopicsRequest;
 use wire::delete_records::DeleteRecordsRequest;
 use wire::delete_topics::DeleteTopicsRequest;
 use wire::{create_topics, delete_records, delete_topics};
 
 use super::{Group, Round, Stopwatch};
+use crate::connection::Client;
 use crate::deliver::read_all;
 use crate::error::{PerfError, accepted};
 use crate::produce::{Acks, write_in_turn};

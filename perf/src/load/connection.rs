@@ -8,7 +8,8 @@ use nix::poll::{PollFd, PollFlags};
 use wire::FRAME_LEN_BYTES;
 
 use super::{Clock, Lane, Pace, Part, Run, Window};
-use crate::error::PerfError;
+use crate::connection::failed_at;
+use crate::error::{PerfError, during};
 use crate::schedule::Schedule;
 use crate::template::Mark;
 
@@ -72,6 +73,19 @@ impl Connection {
             buffer: vec![0; BUFFER_BYTES],
             filled: 0,
             last_response: 0,
+        }
+    }
+
+    /// The address of its broker.
+    pub fn broker(&self) -> &str {
+        &self.lane.broker
+    }
+
+    /// Adds its broker to one of its errors.
+    pub fn name_in(&self, error: PerfError) -> PerfError {
+        match error {
+            PerfError::Client(source) => failed_at(self.broker())(source),
+            error => during(format!("broker {}", self.broker()))(error),
         }
     }
 

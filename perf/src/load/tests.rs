@@ -33,7 +33,7 @@ fn echo(bytes: usize, answers: usize) -> Result<Outcome, PerfError> {
         let payload = || Box::new(Payload(frame.clone()));
         let socket = TcpStream::connect(listener.local_addr().expect("bound")).expect("it accepts");
         let channel = Channel::new(socket, None).expect("a connection");
-        let lane = Lane { channel, ask: payload(), take: payload() };
+        let lane = Lane { broker: "echo:1".into(), channel, ask: payload(), take: payload() };
         let (mut socket, _) = listener.accept().expect("a client");
         thread::spawn(move || {
             let mut requests = vec![0; 6 * bytes];
@@ -67,5 +67,6 @@ fn frames_of_any_size_arrive_whole_and_count_once() {
 
 #[test]
 fn a_closed_connection_ends_the_run() {
-    assert!(matches!(echo(100, 5), Err(PerfError::Client(ClientError::Closed))));
+    let error = echo(100, 5).expect_err("an answer is missing");
+    assert_eq!(error.to_string(), "broker echo:1: the broker closed the connection");
 }

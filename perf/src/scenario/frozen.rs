@@ -4,12 +4,12 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use client::Client;
 use wire::describe_log_dirs::DescribeLogDirsRequest;
 
 use super::loop_disk::LoopDisk;
 use super::{Args, Felt, Name, single};
 use crate::broker::{Launcher, OwnArgs};
+use crate::connection::Client;
 use crate::device::Device;
 use crate::error::PerfError;
 use crate::machine;

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use engine::splitmix::mix;
 
 use super::{Args, SUBJECT, TIERED, await_upload, evict, on_threads, read, set};
-use crate::broker::{self, DataDir};
+use crate::broker::DataDir;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::view;
+use crate::connection::connect;
 use crate::error::PerfError;
 use crate::produce::Acks;
 use crate::report::{Report, verdict};
@@ -36,7 +37,7 @@ pub fn of_readers(
     let resident = || machine::process_memory(pid, "RssAnon").unwrap_or(0);
     let (before, most, begun) = (resident(), AtomicU64::new(0), Instant::now());
     let fetches = on_threads(READERS + 1, |number| {
-        let (mut client, mut fetches) = (broker::connect(address)?, 0);
+        let (mut client, mut fetches) = (connect(address)?, 0);
         while begun.elapsed() < args.seconds {
             if number == READERS {
                 most.fetch_max(resident(), Ordering::Relaxed);

@@ -6,6 +6,7 @@ use super::{
     Args, HELD, Minio, SUBJECT, TIERED, await_upload, evict, memory, on_threads, read, set,
 };
 use crate::cluster::view;
+use crate::connection::connect;
 use crate::error::PerfError;
 use crate::latency::median;
 use crate::report::{Report, verdict};
@@ -48,7 +49,7 @@ pub fn run(args: &Args, minio: &Minio, report: &Report) -> Result<(), PerfError>
         };
         let address = &nodes.address(SUBJECT);
         let consume = |partition: usize| {
-            let (mut client, mut at, mut all) = (crate::broker::connect(address)?, 0, 0);
+            let (mut client, mut at, mut all) = (connect(address)?, 0, 0);
             while at < ends[partition] {
                 let (bytes, next) = read(&mut client, topic, partition, at)?;
                 (at, all) = (next, all + bytes);

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::broker::connect;
+use crate::connection::connect;
 use crate::error::{PerfError, system};
 
 /// A topic's name, and the addresses of its cluster's brokers.

@@ -1,6 +1,5 @@
 //! The input: a topic that is written once and read repeatedly.
 
-use client::Client;
 use engine::batch::{Batch, batches};
 use wire::fetch;
 use wire::fetch::{FetchRequest, FetchResponse};
@@ -8,7 +7,7 @@ use wire::produce::{ProduceRequest, ProduceResponse};
 
 use super::batches::sizes;
 use crate::acks::system::System;
-use crate::broker::connect;
+use crate::connection::{Client, connect};
 use crate::error::{PerfError, accepted};
 use crate::produce::{Acks, first_error, produce_request};
 use crate::template::marked_batch;

@@ -5,7 +5,7 @@
 use std::thread;
 use std::time::Duration;
 
-use client::{Answer, ClientError, Receiver, Sender};
+use client::{Answer, ClientError};
 use engine::batch::{Producer as Identity, Sequence};
 use engine::ids::{ProducerEpoch, ProducerId};
 use wire::end_txn::EndTxnRequest;
@@ -19,7 +19,7 @@ use wire::txn_offset_commit::{
 use wire::{ErrorCode, Request};
 
 use super::batches::enlist;
-use crate::broker::connect;
+use crate::connection::{Receiver, Sender, connect};
 use crate::coordinator::{self, RETRY, insist};
 use crate::error::{PerfError, accepted};
 use crate::produce::{Acks, first_error, produce_request};
