@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use indicatif::ProgressBar;
 
 use crate::device::budget::Budget;
-use crate::error::{PerfError, named};
+use crate::error::{PerfError, during, named};
 use crate::hosts::Hosts;
 use crate::latency::{SAMPLES_FOR_P999, median};
 use crate::machine;
@@ -312,7 +312,8 @@ fn measure(args: &Args, bench: &mut Bench) -> Result<(), PerfError> {
     for system in 0..bench.systems.len() {
         progress.set_message(format!("{}: warming up", bench.systems[system].name));
         let rate = args.rate().unwrap_or(args.wanted_rate.map_or(EQUAL_RATE, |(rate, _)| rate));
-        let warm_up = warm_up::run(bench, system, rate, args.warm_up_max)?;
+        let warm_up = warm_up::run(bench, system, rate, args.warm_up_max)
+            .map_err(during(format!("{}, warm-up", bench.systems[system].name)))?;
         bench.recording.systems[system].warm_up = Some(warm_up);
     }
     compare_promises(args, bench, &progress)?;
@@ -327,17 +328,19 @@ fn measure(args: &Args, bench: &mut Bench) -> Result<(), PerfError> {
     if args.kill {
         for plan in peaks(bench) {
             let name = &bench.systems[plan.system].name;
-            progress.set_message(format!("{name}: SIGKILL under load"));
-            kill::audit(bench, plan.system, plan.promise)?;
+            let step = format!("{name}, SIGKILL under load");
+            progress.set_message(step.clone());
+            kill::audit(bench, plan.system, plan.promise).map_err(during(step))?;
             progress.inc(1);
         }
     }
     if args.cross_check {
         for system in 0..bench.systems.len() {
-            progress.set_message(format!("{}: Kafka's own tools", bench.systems[system].name));
+            let step = format!("{}, Kafka's own tools", bench.systems[system].name);
+            progress.set_message(step.clone());
             // The strongest of those that were compared.
             let promise = *bench.promises.last().expect("there is one");
-            others::measure(bench, system, &promise)?;
+            others::measure(bench, system, &promise).map_err(during(step))?;
         }
     }
     progress.finish_and_clear();

@@ -16,6 +16,7 @@ use crate::error::{PerfError, accepted};
 use crate::latency::Latencies;
 use crate::load::{self, Clock, Run};
 use crate::machine::ThreadLoad;
+use crate::stall::StallTimer;
 use crate::template::{Mark, marks};
 use crate::topic::{self, Route, Topic};
 
@@ -62,7 +63,7 @@ pub struct Following {
 
 /// The state that the consumers share.
 struct Progress {
-    /// Batches that will have been sent; `u64::MAX` as long as that is not known.
+    /// Batches that will have been stored; `u64::MAX` as long as that is not known.
     expected: AtomicU64,
     arrived: AtomicU64,
 }
@@ -118,9 +119,9 @@ pub fn read_all(topic: &Topic, from: &[i64]) -> Result<Vec<Mark>, PerfError> {
 }
 
 impl Following {
-    /// Waits until all `sent` batches have arrived, or nothing comes any more.
-    pub fn finish(self, sent: u64) -> Result<Delivered, PerfError> {
-        self.progress.expected.store(sent, Ordering::Release);
+    /// Waits until all `stored` batches have arrived, or nothing comes any more.
+    pub fn finish(self, stored: u64) -> Result<Delivered, PerfError> {
+        self.progress.expected.store(stored, Ordering::Release);
         let mut all = Delivered::new();
         for thread in self.threads {
             all.merge(&thread.join().expect("no consumer panics")?);
@@ -171,18 +172,17 @@ impl Consumer {
     }
 
     fn follow(mut self, progress: &Progress) -> Result<Delivered, PerfError> {
-        let mut moved = Instant::now();
-        let (mut seen, thread) = (0, ThreadLoad::watch());
+        let (mut timer, mut looked) = (StallTimer::new(PATIENCE), Instant::now());
+        let thread = ThreadLoad::watch();
         let mut arrivals = Vec::new();
         loop {
             let arrived = progress.arrived.load(Ordering::Acquire);
             let expected = progress.expected.load(Ordering::Acquire);
-            if arrived != seen || expected == u64::MAX {
-                (seen, moved) = (arrived, Instant::now());
-            }
-            if arrived >= expected || moved.elapsed() > PATIENCE {
+            let is_sending = expected == u64::MAX;
+            if arrived >= expected || !is_sending && timer.has_expired(arrived, looked.elapsed()) {
                 return Ok(Delivered { busiest: thread.share(), ..self.delivered });
             }
+            looked = Instant::now();
             let before = self.delivered.batches;
             self.fetch(&mut arrivals)?;
             for (partition, mark) in arrivals.drain(..) {

@@ -138,7 +138,7 @@ impl Hosts {
         let (mut all, mut workers) = (None::<Measured>, Vec::new());
         for (remote, reply) in self.load.iter().zip(replies) {
             let Reply::Measured(measured, machine) = reply else { return Err(remote.confused()) };
-            measured.verify().map_err(|error| remote.failed(error))?;
+            measured.verify_promise().map_err(|error| remote.failed(error))?;
             workers.push(WorkerTurn::new(&remote.name, &measured, machine));
             match &mut all {
                 Some(all) => all.merge(&measured),

@@ -59,6 +59,7 @@ mod scenario;
 mod schedule;
 mod shards;
 mod share;
+mod stall;
 mod start;
 mod summary;
 mod tables;

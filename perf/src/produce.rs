@@ -19,11 +19,12 @@ use crate::load::{self, Ask, Clock, Lane, Outcome, Pace, Run, Take};
 use crate::report::Report;
 use crate::row;
 use crate::schedule::Arrivals;
+use crate::stall::StallTimer;
 use crate::template::{Mark, Template, VALUE_BYTES_MIN, marked_batch};
 use crate::topic::{self, Topic};
 use crate::units::{self, Rate};
 
-/// How long the broker may take to store what was sent without waiting.
+/// When the logs have not grown for so long, the rest of what was sent counts as lost.
 const STORE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The replicas that a write waits for.
@@ -208,7 +209,7 @@ pub fn measure_from(
     let outcome = load::run(&run, clock, lanes)?;
     let stored = wait_until_stored(topic, &before, outcome.sent, load.batch)?;
     let stored_in = Duration::from_nanos(clock.now());
-    let delivered = following.map(|following| following.finish(outcome.sent)).transpose()?;
+    let delivered = following.map(|following| following.finish(stored)).transpose()?;
     Ok(Measured { acks, outcome, delivered, stored, stored_in, batch_bytes: batch.len() })
 }
 
@@ -219,14 +220,16 @@ fn wait_until_stored(
     sent: u64,
     records: usize,
 ) -> Result<u64, PerfError> {
-    let begun = Instant::now();
+    let mut timer = StallTimer::new(STORE_PATIENCE);
+    let mut looked = Instant::now();
     loop {
         let grown: i64 =
             topic::ends(topic)?.iter().zip(before).map(|(end, start)| end - start).sum();
         let stored = grown.max(0) as u64 / records as u64;
-        if stored >= sent || begun.elapsed() > STORE_PATIENCE {
+        if stored >= sent || timer.has_expired(stored, looked.elapsed()) {
             return Ok(stored);
         }
+        looked = Instant::now();
         std::thread::sleep(Duration::from_millis(5));
     }
 }
@@ -372,17 +375,31 @@ impl Measured {
         Some(self.outcome.cost.cpu?.as_secs_f64() / gigabytes)
     }
 
+    /// The batches that were sent with acks=0 and never stored. That mode allows it.
+    pub fn dropped(&self) -> u64 {
+        if self.acks == Acks::None { self.outcome.sent.saturating_sub(self.stored) } else { 0 }
+    }
+
     /// Fails if something is lost, doubled or out of order.
     pub fn verify(&self) -> Result<(), PerfError> {
+        self.verify_count(self.outcome.sent)
+    }
+
+    /// Fails like [`Measured::verify`], except for the batches that acks=0 may [drop](Measured::dropped).
+    pub fn verify_promise(&self) -> Result<(), PerfError> {
+        self.verify_count(self.outcome.sent - self.dropped())
+    }
+
+    fn verify_count(&self, expected: u64) -> Result<(), PerfError> {
         let (sent, stored) = (self.outcome.sent, self.stored);
-        if stored != sent {
+        if stored != expected {
             let acks = self.acks.name();
             let why = format!("{sent} batches were sent with acks={acks}, {stored} are stored");
             return Err(PerfError::Wrong(why));
         }
         match &self.delivered {
-            Some(d) if d.batches != sent || d.disordered > 0 => Err(PerfError::Wrong(format!(
-                "{sent} batches were sent, {} arrived, {} of them out of order or twice",
+            Some(d) if d.batches != stored || d.disordered > 0 => Err(PerfError::Wrong(format!(
+                "{stored} batches are stored, {} arrived, {} of them out of order or twice",
                 d.batches, d.disordered
             ))),
             _ => Ok(()),

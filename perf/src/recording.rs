@@ -1,6 +1,7 @@
 //! `run.json`: everything that one run of `perf acks` measured, for people, scripts and
 //! `perf compare`. All reports are computed from it, so an old run can be shown again.
 
+use std::fmt;
 use std::fs;
 use std::path::Path;
 
@@ -206,6 +207,16 @@ pub enum Point {
     Percent(u32),
 }
 
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Point::Max => write!(f, "peak"),
+            Point::Equal => write!(f, "fixed rate"),
+            Point::Percent(percent) => write!(f, "{percent} % of its peak"),
+        }
+    }
+}
+
 /// The time spent in one stage inside the broker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StageTime {
@@ -268,6 +279,9 @@ pub struct Turn {
     pub written_leaders: Option<(usize, usize)>,
     /// The brokers or in-sync replicas that a running cluster lacked at the turn's end.
     pub degraded: Option<String>,
+    /// The requests that were sent with acks=0 and never stored.
+    #[serde(default)]
+    pub dropped: u64,
 }
 
 /// The acknowledged writes that survived a SIGKILL under load.

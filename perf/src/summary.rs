@@ -86,7 +86,13 @@ impl Cell<'_> {
         let saturated = if self.saturated() { " SATURATED" } else { "" };
         let limited = if self.saturated_hosts().is_empty() { "" } else { " LOAD-LIMITED" };
         let is_degraded = self.turns.iter().any(|it| it.degraded.is_some());
-        format!("{saturated}{limited}{}", if is_degraded { " DEGRADED" } else { "" })
+        let dropped = if self.dropped() > 0 { " DROPPED" } else { "" };
+        format!("{saturated}{limited}{dropped}{}", if is_degraded { " DEGRADED" } else { "" })
+    }
+
+    /// The requests that were sent with acks=0 and never stored.
+    pub fn dropped(&self) -> u64 {
+        self.turns.iter().map(|turn| turn.dropped).sum()
     }
 
     /// Whether it could not keep the rate in half of its turns or more.
@@ -237,6 +243,7 @@ mod tests {
             workers: Vec::new(),
             written_leaders: None,
             degraded: None,
+            dropped: 0,
         };
         let (calm, loud, louder) = (turn(0.04), turn(0.06), turn(0.5));
         assert_eq!(quiet(vec![&loud, &calm, &louder]).len(), 1);

@@ -41,6 +41,17 @@ pub fn warnings(run: &Recording, cells: &[Cell<'_>]) -> Vec<String> {
             lacks.first()?
         ))
     }));
+    for system in &run.systems {
+        let own = run.all_turns().filter(|turn| turn.system == system.name);
+        let dropped: u64 = own.map(|turn| turn.dropped).sum();
+        if dropped > 0 {
+            all.push(format!(
+                "DROPPED: {} never stored {dropped} requests that were sent with acks=0. That mode allows it, and the \
+                 marked latencies lack them.",
+                system.name
+            ));
+        }
+    }
     all.extend(load_limits(cells));
     all.extend(noise(run));
     for system in run.systems.iter().filter(|it| !run.is_warm(&it.name)) {

@@ -11,7 +11,7 @@ use super::stages::Scrape;
 use super::system::System;
 use crate::connection::Client;
 use crate::device::budget::Budget;
-use crate::error::PerfError;
+use crate::error::{PerfError, during};
 use crate::histogram::Encoded;
 use crate::hosts::Hosts;
 use crate::hosts::messages::Share;
@@ -64,12 +64,17 @@ pub struct Plan {
 impl Bench {
     /// Takes a turn of the comparison.
     pub fn turn(&self, load: &LoadArgs, plan: &Plan) -> Result<Turn, PerfError> {
-        self.take(load, plan, self.consumes)
+        self.take(load, plan, self.consumes).map_err(during(self.step(plan)))
     }
 
     /// Takes a turn with producers only.
     pub fn turn_without_consumer(&self, load: &LoadArgs, plan: &Plan) -> Result<Turn, PerfError> {
-        self.take(load, plan, false)
+        self.take(load, plan, false).map_err(during(self.step(plan)))
+    }
+
+    /// The name of a turn in errors.
+    fn step(&self, plan: &Plan) -> String {
+        format!("{} with {}, {}", self.systems[plan.system].name, plan.promise.label, plan.point)
     }
 
     fn take(&self, load: &LoadArgs, plan: &Plan, consume: bool) -> Result<Turn, PerfError> {
@@ -80,7 +85,7 @@ impl Bench {
         let consume = consume && topic::is_readable(&client);
         let run = || {
             let (measured, workers, stages) = self.measure(load, plan, &topic, consume)?;
-            measured.verify()?;
+            measured.verify_promise()?;
             let produced = measured.stored * measured.batch_bytes as u64;
             let written_leaders = Some((self.written_leaders(&topic), topic.leader_count()));
             let turn =
@@ -279,20 +284,17 @@ fn record(
         workers: if system.is_running() { workers } else { Vec::new() },
         written_leaders: None,
         degraded: None,
+        dropped: measured.dropped(),
     }
 }
 
 /// A progress message.
 pub fn describe(turn: &Turn) -> String {
-    let point = match turn.point {
-        Point::Max => "peak".to_owned(),
-        Point::Equal => "fixed rate".to_owned(),
-        Point::Percent(percent) => format!("{percent} % of its peak"),
-    };
     format!(
-        "{}, {}, {point}: {} records/s",
+        "{}, {}, {}: {} records/s",
         turn.system,
         super::promise::label(&turn.promise),
+        turn.point,
         units::count(turn.achieved)
     )
 }
