@@ -31,6 +31,7 @@ mod device;
 mod engine_log;
 mod error;
 mod fetch;
+mod figure;
 mod files;
 mod groups;
 mod healing;

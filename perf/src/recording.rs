@@ -14,6 +14,8 @@ use crate::machine::Disturbance;
 pub use machines::{DiskFacts, HostFacts, NetworkFacts, PathFacts, WorkerTurn};
 
 mod machines;
+#[cfg(test)]
+pub mod samples;
 
 /// Version of the format that this program writes, and the only one that it reads.
 pub const SCHEMA: u32 = 1;

@@ -1,13 +1,18 @@
 //! `perf compare`: whether a later run is worse than an earlier one, beyond noise.
 //!
 //! Times on a shared machine differ by a third from hour to hour, whatever the broker does. So the
-//! metric is the broker's processor time per request ÷ that of the client, which did the same work
-//! in the same seconds on the same cores. All loads are evaluated together. Runs of different
+//! finest metric is the broker's processor time per request ÷ that of the client, which did the same work
+//! in the same seconds on the same cores. All loads are evaluated together for it. Runs of different
 //! versions of the load generator are compared by the broker's time alone.
+//!
+//! A broker that waits uses no processor time. So each peak, and each median and p99 at the fixed rate, is
+//! compared too, with a wide margin and against the range of the earlier run's turns.
 
 use std::path::PathBuf;
 
+use crate::acks::promise::label;
 use crate::error::PerfError;
+use crate::figure::{Figure, Metric};
 use crate::latency::median;
 use crate::recording::{Point, Recording, Turn};
 use crate::report::Report;
@@ -18,6 +23,10 @@ use crate::units;
 
 /// Growth of the processor time for a request that is a regression.
 const GROWTH_MAX: f64 = 0.08;
+/// A peak or a median may be so many times worse without a change of the broker.
+const MARGIN: f64 = 1.5;
+/// The margin of a p99, which rests on few requests.
+const P99_MARGIN: f64 = 2.0;
 
 /// Options of `perf compare`.
 #[derive(clap::Args, Debug)]
@@ -31,55 +40,150 @@ pub struct Args {
 /// Runs it; a regression is an error.
 pub fn run(args: &Args) -> Result<(), PerfError> {
     let (before, after) = (Recording::read(&args.before)?, Recording::read(&args.after)?);
+    let comparison = compare(&before, &after)?;
+    let title = match before.generator == after.generator {
+        true => "Broker's processor time ÷ client's",
+        false => "Broker's CPU µs per request (the load generators differ)",
+    };
+    let header = ["load", "before", "after", "processor time", "records/s", "p50", "p99"];
+    Report::print(title, &header, comparison.rows.clone());
+    comparison.unchecked.iter().for_each(|it| println!("not compared: {it}"));
+    comparison.doubts.iter().for_each(|it| println!("inconclusive: {it}"));
+    println!("{}", comparison.verdict()?);
+    Ok(())
+}
+
+/// The differences between two runs.
+#[derive(Default)]
+struct Comparison {
+    /// A row for each load that both have.
+    rows: Vec<Vec<String>>,
+    /// The median of the loads' ratios of processor time, since a single load may have met a noisy minute.
+    cost: Option<f64>,
+    /// The figures that are worse beyond noise.
+    regressions: Vec<String>,
+    /// The figures that are worse by their margin, but not in enough of the turns.
+    doubts: Vec<String>,
+    /// The figures that cannot be compared, and why.
+    unchecked: Vec<String>,
+}
+
+/// The change of one figure.
+#[derive(Debug, PartialEq)]
+enum Change {
+    WithinMargin,
+    Inconclusive,
+    Worse,
+}
+
+fn change(metric: Metric, was: &Figure, is: &Figure) -> Change {
+    let margin = if metric == Metric::P99 { P99_MARGIN } else { MARGIN };
+    let is_beyond = |value, reference| metric.times_worse(value, reference) > margin;
+    if !is_beyond(is.value, was.value) {
+        Change::WithinMargin
+    } else if !is.overlaps(was) || is_beyond(is.turns.median, metric.worst(was)) {
+        Change::Worse
+    } else {
+        Change::Inconclusive
+    }
+}
+
+fn compare(before: &Recording, after: &Recording) -> Result<Comparison, PerfError> {
     if before.load != after.load {
         return Err(PerfError::Usage("the two runs wrote different records".into()));
     }
-    let growth = compare(&before, &after)?;
-    match growth {
-        _ if growth.is_empty() => {
-            Err(PerfError::Usage("the two runs have no system, promise and load in common".into()))
+    for (which, run) in [("earlier", before), ("later", after)] {
+        if let Some(why) = &run.failure {
+            return Err(PerfError::Usage(format!("the {which} run is incomplete: {why}")));
         }
-        _ if before.generator == after.generator => {
-            evaluate("Broker's processor time ÷ client's", &growth)
-        }
-        _ => evaluate("Broker's CPU µs per request (the load generators differ)", &growth),
     }
-}
-
-/// One load that both runs have.
-struct Growth {
-    name: String,
-    /// Broker's time ÷ client's, before and after.
-    cost: [f64; 2],
-    /// p99 in ns.
-    p99: [u64; 2],
-    rate: [f64; 2],
-}
-
-fn compare(before: &Recording, after: &Recording) -> Result<Vec<Growth>, PerfError> {
     let cost: fn(&Cell<'_>) -> Option<f64> = match before.generator == after.generator {
         true => relative,
         false => |cell| Some(cell.broker_micros()?.median),
     };
     let (before, after) = (cells(before)?, cells(after)?);
-    let mut all = Vec::new();
+    let (mut all, mut costs) = (Comparison::default(), Vec::new());
     for old in &before {
-        let Some(new) = find(&after, old.system, old.promise, old.point) else { continue };
+        let name = format!("{}, {}, {}", old.system, label(old.promise), name(old.point));
+        let Some(new) = find(&after, old.system, old.promise, old.point) else {
+            if matches!(old.point, Point::Max | Point::Equal) {
+                all.unchecked.push(format!("{name}: the later run lacks it"));
+            }
+            continue;
+        };
         let both = [old, new];
-        let [Some(was), Some(is)] = both.map(cost) else { continue };
-        all.push(Growth {
-            name: format!(
-                "{}, {}, {}",
-                old.system,
-                crate::acks::promise::label(old.promise),
-                name(old.point)
-            ),
-            cost: [was, is],
-            p99: both.map(|cell| cell.acknowledged.known(99.0).unwrap_or(0)),
-            rate: both.map(|cell| cell.rate().median),
-        });
+        let ratio = |[was, is]: [Option<f64>; 2]| Some(is? / was?);
+        let changed = |metric: Metric| ratio(both.map(|cell| Some(metric.of(cell)?.value)));
+        let [was, is] = both.map(|cell| cost(cell).map_or("–".into(), units::three_digits));
+        let mut row = row![name, was, is];
+        let ratios = [ratio(both.map(cost))].into_iter().chain(Metric::ALL.map(changed));
+        row.extend(ratios.map(|ratio| ratio.map_or("–".into(), percent)));
+        all.rows.push(row);
+        costs.extend(ratio(both.map(cost)));
+        for metric in Metric::ALL.into_iter().filter(|it| it.point() == old.point) {
+            all.add(&name, metric, old, new);
+        }
+    }
+    if all.rows.is_empty() {
+        return Err(PerfError::Usage(
+            "the two runs have no system, promise and load in common".into(),
+        ));
+    } else if costs.is_empty() {
+        all.unchecked.push("processor time: a run lacks it; give --pid or --metrics".into());
+    } else {
+        all.cost = Some(median(&costs));
     }
     Ok(all)
+}
+
+impl Comparison {
+    /// Compares one figure of the load `name`.
+    fn add(&mut self, name: &str, metric: Metric, old: &Cell<'_>, new: &Cell<'_>) {
+        let subject = format!("{name}: the {}", metric.name());
+        let (Some(was), Some(is)) = (metric.of(old), metric.of(new)) else {
+            return self.unchecked.push(format!("{subject} has too few samples"));
+        };
+        let said =
+            format!("{subject} went from {} to {}", metric.text(was.value), metric.text(is.value));
+        let (was_offered, is_offered) = (old.turns[0].offered, new.turns[0].offered);
+        match change(metric, &was, &is) {
+            // A slower system gets a lower default rate, which does not excuse its latency.
+            Change::Worse if is_offered <= was_offered => self.regressions.push(said),
+            Change::Worse => {
+                self.doubts.push(format!("{said}, at a higher rate; give both runs one --rate"))
+            }
+            Change::Inconclusive => {
+                self.doubts.push(format!("{said}, but the ranges of the turns overlap"))
+            }
+            Change::WithinMargin if is_offered < was_offered => {
+                self.unchecked.push(format!(
+                    "{subject} was measured at a lower rate; give both runs one --rate"
+                ));
+            }
+            Change::WithinMargin => {}
+        }
+    }
+
+    /// The last line. A regression is an error.
+    fn verdict(&self) -> Result<String, PerfError> {
+        let cost = self.cost.map(|it| format!("processor time for a request: {}", percent(it)));
+        let costlier = cost.iter().filter(|_| self.cost > Some(1.0 + GROWTH_MAX));
+        let worse =
+            Vec::from_iter(costlier.chain(&self.regressions).map(|it| format!("REGRESSION: {it}")));
+        if !worse.is_empty() {
+            return Err(PerfError::Wrong(worse.join("\nperf: ")));
+        }
+        let verdict = match (&self.doubts[..], &self.unchecked[..]) {
+            ([], []) => "no regression",
+            ([], _) => "no regression in what was compared",
+            _ => "INCONCLUSIVE, so measure again on a quieter machine",
+        };
+        Ok(cost.map_or(verdict.into(), |cost| format!("{verdict}: {cost}")))
+    }
+}
+
+fn percent(ratio: f64) -> String {
+    format!("{:+.0} %", (ratio - 1.0) * 100.0)
 }
 
 fn name(point: Point) -> String {
@@ -97,33 +201,71 @@ fn relative(cell: &Cell<'_>) -> Option<f64> {
     all.map(|all| median(&all)).filter(|middle| *middle > 0.0)
 }
 
-fn evaluate(title: &str, all: &[Growth]) -> Result<(), PerfError> {
-    let ratio = |[was, is]: [f64; 2]| is / was;
-    let percent = |ratio: f64| format!("{:+.0} %", (ratio - 1.0) * 100.0);
-    let row = |one: &Growth| {
-        let tail = match one.p99 {
-            [0, _] | [_, 0] => "–".into(),
-            [was, is] => percent(is as f64 / was as f64),
-        };
-        row![
-            one.name,
-            units::three_digits(one.cost[0]),
-            units::three_digits(one.cost[1]),
-            percent(ratio(one.cost)),
-            percent(ratio(one.rate)),
-            tail,
-        ]
-    };
-    let header = ["load", "before", "after", "processor time", "records/s", "p99"];
-    Report::print(title, &header, all.iter().map(row).collect());
-    // The middle of the ratios: a single load may have met a noisy minute.
-    let growth = median(&all.iter().map(|one| ratio(one.cost)).collect::<Vec<_>>()) - 1.0;
-    let said = format!("processor time for a request: {}", percent(growth + 1.0));
-    match growth > GROWTH_MAX {
-        true => Err(PerfError::Wrong(format!("REGRESSION: {said}"))),
-        false => {
-            println!("no regression: {said}");
-            Ok(())
-        }
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::recording::samples::{fixed, peak, run};
+
+    fn with_p99s(p99s: &[f64]) -> Recording {
+        run(p99s.iter().map(|p99| fixed("a", "acks=1", 1.0, *p99)))
+    }
+
+    fn verdict(before: &Recording, after: &Recording) -> Result<String, String> {
+        compare(before, after).and_then(|it| it.verdict()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_longer_p99_at_the_same_processor_time_is_a_regression() {
+        let calm = with_p99s(&[10.0, 12.0, 13.0]);
+        let said =
+            "REGRESSION: a, acks=1 unsynced, equal rate: the p99 went from 12.0 ms to 300 ms";
+        let before = with_p99s(&[12.0]);
+        assert_eq!(verdict(&before, &with_p99s(&[300.0])), Err(said.into()));
+        assert!(verdict(&calm, &with_p99s(&[290.0, 300.0, 310.0])).is_err());
+        assert!(
+            verdict(&calm, &with_p99s(&[11.0, 300.0, 310.0])).is_err(),
+            "one calm turn hides nothing"
+        );
+    }
+
+    #[test]
+    fn noise_is_no_regression_and_one_slow_turn_is_not_passed_as_none() {
+        let calm = with_p99s(&[10.0, 12.0, 13.0]);
+        let same = Ok("no regression: processor time for a request: +0 %".into());
+        assert_eq!(verdict(&calm, &with_p99s(&[15.0, 16.0, 17.0])), same);
+        assert_eq!(verdict(&calm, &with_p99s(&[1.0, 2.0, 3.0])), same);
+        assert!(
+            verdict(&calm, &with_p99s(&[11.0, 12.0, 300.0])).unwrap().starts_with("INCONCLUSIVE")
+        );
+    }
+
+    #[test]
+    fn a_halved_peak_is_a_regression_also_without_processor_times() {
+        let at = |rate| run([Turn { broker_micros: None, ..peak("a", "acks=1", rate) }]);
+        assert!(
+            verdict(&at(2e3), &at(1e3))
+                .unwrap_err()
+                .ends_with("2,000 records/s to 1,000 records/s")
+        );
+        assert_eq!(verdict(&at(1e3), &at(2e3)), Ok("no regression in what was compared".into()));
+    }
+
+    #[test]
+    fn more_processor_time_is_a_regression() {
+        let at = |micros| run([Turn { broker_micros: Some(micros), ..peak("a", "acks=1", 1e3) }]);
+        assert_eq!(
+            verdict(&at(10.0), &at(11.0)),
+            Err("REGRESSION: processor time for a request: +10 %".into())
+        );
+        assert!(verdict(&at(10.0), &at(10.5)).is_ok());
+    }
+
+    #[test]
+    fn a_run_that_ended_early_does_not_pass() {
+        let failed = Recording { failure: Some("it hung".into()), ..with_p99s(&[1.0]) };
+        assert_eq!(
+            verdict(&with_p99s(&[1.0]), &failed),
+            Err("the later run is incomplete: it hung".into())
+        );
     }
 }

@@ -29,6 +29,10 @@ pub struct Cell<'r> {
     pub consumed: Latencies,
     /// The 90 % bootstrap interval of the p99 of `acknowledged`, in ns; only at the fixed rate.
     pub p99: (u64, u64),
+    /// The medians of the single turns' [latencies](Cell::latencies), in ns.
+    pub medians: Option<Spread>,
+    /// The p99 of each of those turns, in ns.
+    pub p99s: Option<Spread>,
 }
 
 /// The median and range of repeated measurements.
@@ -51,6 +55,11 @@ impl Spread {
 }
 
 impl Cell<'_> {
+    /// The latencies that a writer waits for. A write with acks=0 has no acknowledgement, so it counts until a consumer has it.
+    pub fn latencies(&self) -> &Latencies {
+        if self.acknowledged.count() > 0 { &self.acknowledged } else { &self.consumed }
+    }
+
     /// Records per second.
     pub fn rate(&self) -> Spread {
         self.spread(|turn| Some(turn.achieved)).expect("a cell has a turn")
@@ -139,18 +148,24 @@ fn quiet(turns: Vec<&Turn>) -> Vec<&Turn> {
 
 fn cell(turns: Vec<&Turn>) -> Result<Cell<'_>, PerfError> {
     let mut each = Vec::new();
-    let mut consumed = Latencies::new();
+    let mut each_consumed = Vec::new();
     for turn in &turns {
         each.extend(turn.acknowledged.as_ref().map(|a| a.decode()).transpose()?);
-        if let Some(theirs) = &turn.consumed {
-            consumed.merge(&theirs.decode()?);
-        }
+        each_consumed.extend(turn.consumed.as_ref().map(|it| it.decode()).transpose()?);
     }
-    let mut acknowledged = Latencies::new();
-    each.iter().for_each(|latencies| acknowledged.merge(latencies));
+    let [acknowledged, consumed] = [&each, &each_consumed].map(|turns| {
+        let mut all = Latencies::new();
+        turns.iter().for_each(|latencies| all.merge(latencies));
+        all
+    });
+    let waited = if acknowledged.count() > 0 { &each } else { &each_consumed };
+    let [medians, p99s] = [50.0, 99.0].map(|percent| {
+        let sampled = waited.iter().filter(|it| it.count() > 0);
+        Spread::of(&Vec::from_iter(sampled.map(|it| it.percentile(percent) as f64)))
+    });
     let Turn { system, promise, point, .. } = turns[0];
     let p99 = interval(if *point == Point::Equal { &each } else { &[] }, 0.99);
-    Ok(Cell { system, promise, point: *point, turns, acknowledged, consumed, p99 })
+    Ok(Cell { system, promise, point: *point, turns, acknowledged, consumed, p99, medians, p99s })
 }
 
 /// The interval of a quantile, from 5 % to 95 % of the draws. Each draw resamples whole turns with
@@ -220,31 +235,8 @@ mod tests {
 
     #[test]
     fn turns_that_the_hypervisor_disturbed_count_only_where_there_are_no_others() {
-        let turn = |stolen| Turn {
-            system: "one".into(),
-            promise: "acks=1".into(),
-            point: Point::Max,
-            offered: None,
-            achieved: 1.0,
-            requests: 1,
-            broker_micros: None,
-            client_micros: 1.0,
-            broker_calls: None,
-            stages: Vec::new(),
-            acknowledged: None,
-            consumed: None,
-            seconds: Vec::new(),
-            foreign: 0.0,
-            stolen,
-            jit_share: None,
-            peak_resident_bytes: None,
-            write_amplification: None,
-            device_stall_nanos: None,
-            workers: Vec::new(),
-            written_leaders: None,
-            degraded: None,
-            dropped: 0,
-        };
+        let turn =
+            |stolen| Turn { stolen, ..crate::recording::samples::peak("one", "acks=1", 1.0) };
         let (calm, loud, louder) = (turn(0.04), turn(0.06), turn(0.5));
         assert_eq!(quiet(vec![&loud, &calm, &louder]).len(), 1);
         assert_eq!(quiet(vec![&loud, &louder]).len(), 2);

@@ -52,11 +52,6 @@ struct Card<'r> {
     chart: Chart,
 }
 
-/// A write with acks=0 has no acknowledgement, so it counts until a consumer has it.
-fn latencies<'c>(cell: &'c Cell<'_>) -> &'c Latencies {
-    if cell.acknowledged.count() > 0 { &cell.acknowledged } else { &cell.consumed }
-}
-
 impl<'r> Card<'r> {
     fn new(run: &Recording, cells: &'r [Cell<'r>], promise: &'r PromiseFacts) -> Card<'r> {
         let of_systems =
@@ -67,7 +62,7 @@ impl<'r> Card<'r> {
         let line = |&(color, cell): &(usize, &Cell<'_>)| Line {
             name: cell.system.to_owned(),
             color,
-            points: outline(latencies(cell)),
+            points: outline(cell.latencies()),
         };
         let until = if promise.name == "acks=0" { "consumed" } else { "acknowledged" };
         let title = format!("{}: until {until}", label(&promise.name));
@@ -88,10 +83,10 @@ impl<'r> Card<'r> {
         html! {
             div.card {
                 @if self.chart.has_points() { (self.chart.svg()) } @else { h3 { (self.chart.title) } (left_out(&[why])) }
-                @for (number, cell) in self.cells.iter().filter(|(_, cell)| latencies(cell).count() > 0) {
+                @for (number, cell) in self.cells.iter().filter(|(_, cell)| cell.latencies().count() > 0) {
                     p.figures {
                         span class=(format!("key s{}", number % COLORS)) {}
-                        (cell.system) ": p50 " (time(latencies(cell), 50.0)) ", p99 " (time(latencies(cell), 99.0))
+                        (cell.system) ": p50 " (time(cell.latencies(), 50.0)) ", p99 " (time(cell.latencies(), 99.0))
                         strong { (cell.marks()) }
                     }
                 }
