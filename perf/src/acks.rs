@@ -17,7 +17,7 @@ use crate::hosts::Hosts;
 use crate::latency::{SAMPLES_FOR_P999, median};
 use crate::machine;
 use crate::produce::LoadArgs;
-use crate::recording::{Load, Point, Recording, SCHEMA};
+use crate::recording::{Kind, Load, Point, Recording, SCHEMA};
 use crate::report::{Report, progress};
 use crate::schedule::shuffled;
 use crate::summary::{STOLEN_MAX, cells};
@@ -137,6 +137,9 @@ pub struct Args {
     /// Replaces the default of `--rate`, and the share of the slowest peak that bounds it.
     #[arg(skip)]
     wanted_rate: Option<(f64, f64)>,
+    /// The command that the user has run.
+    #[arg(skip)]
+    kind: Kind,
 }
 
 impl Args {
@@ -233,6 +236,7 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     let machine = machine::describe(&directory);
     let recording = Recording {
         schema: SCHEMA,
+        kind: args.kind.clone(),
         began,
         machine: machine.into_iter().map(|(key, text)| (key.to_owned(), text)).collect(),
         load: load(&args.load, hosts.load_count().max(1), args.nodes),

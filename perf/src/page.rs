@@ -17,6 +17,8 @@ use chart::{Axis, Chart, Line};
 
 pub mod chart;
 mod histograms;
+#[cfg(test)]
+mod tests;
 
 /// The page's style, except for its charts.
 pub const STYLE: &str = include_str!("page/style.css");
@@ -33,7 +35,7 @@ pub fn render(run: &Recording) -> Result<String, PerfError> {
     let cells = cells(run)?;
     let sheets = sheets(run, &cells)?;
     let names: Vec<&str> = run.systems.iter().map(|system| system.name.as_str()).collect();
-    let title = format!("The cost of acknowledgements: {}", names.join(" and "));
+    let title = format!("{}: {}", run.kind.title(), names.join(" and "));
     let omissions = omissions(run, &cells);
     let reasons = |section: &str| {
         Vec::from_iter(omissions.iter().filter(|it| it.0 == section).map(|it| &*it.1))
@@ -48,7 +50,7 @@ pub fn render(run: &Recording) -> Result<String, PerfError> {
         }
         true if reasons(title).is_empty() => missing(title, &[otherwise]),
         true => missing(title, &reasons(title)),
-        false => html! { (drawn(title, words, &charts)) (legend(run)) },
+        false => drawn(title, words, &charts, Chart::svg_with_legend),
     };
     let markup = html! {
         (DOCTYPE)
@@ -71,20 +73,22 @@ pub fn render(run: &Recording) -> Result<String, PerfError> {
                         LATENCY,
                         &format!(
                             "At {} records/s, from the moment at which a request was due until it was acknowledged, \
-                             and until a consumer had it, if one ran. Right of 99 % is the slowest hundredth. Lower is better.",
+                             and until a consumer had it, if one ran. Right of 99 % is the slowest hundredth. Lower is better. \
+                             A dashed line fell behind that rate, so its latencies include a backlog.",
                             units::count(rate_for_all(&cells)),
                         ),
                         percentile_curves(run, &cells),
-                        "no system kept the fixed rate with enough requests for a curve",
+                        "the fixed rate had too few requests for a curve",
                     ))
                     (costs(run, &cells, &reasons(CPU)))
                     @for sweep in &run.sweeps { (throughput(run, sweep)?) }
                     (missing(BATCHES, &reasons(BATCHES)))
                     (charted(
                         LADDER,
-                        "p99 at steps of each system's peak throughput. Further right and lower is better.",
+                        "p99 at steps of each system's peak throughput. Further right and lower is better. \
+                         A ring marks a step whose rate was not kept.",
                         load_curves(run, &cells),
-                        "fewer than two steps kept their rate with enough requests for a p99",
+                        "fewer than two steps had enough requests for a p99",
                     ))
                     (charted(
                         SECONDS,
@@ -152,7 +156,7 @@ pub fn plots(run: &Recording) -> Result<Vec<(String, String)>, PerfError> {
 }
 
 /// A section with charts; nothing without any.
-pub fn drawn(title: &str, words: &str, charts: &[Chart]) -> Markup {
+pub fn drawn(title: &str, words: &str, charts: &[Chart], draw: fn(&Chart) -> Markup) -> Markup {
     if charts.is_empty() {
         return html! {};
     }
@@ -160,18 +164,7 @@ pub fn drawn(title: &str, words: &str, charts: &[Chart]) -> Markup {
         section {
             h2 { (title) }
             p { (words) }
-            div.charts { @for chart in charts { (chart.svg()) } }
-        }
-    }
-}
-
-fn legend(run: &Recording) -> Markup {
-    let panel = &panels(run)[0];
-    html! {
-        ul.legend {
-            @for (number, (name, ..)) in panel.lines.iter().enumerate() {
-                li { span class=(format!("key s{}", number % chart::COLORS)) {} (name) }
-            }
+            div.charts { @for chart in charts { (draw(chart)) } }
         }
     }
 }
@@ -275,17 +268,24 @@ fn panels(run: &Recording) -> Vec<Panel<'_>> {
     }
 }
 
-/// A chart for each panel. `points` are those of a system with a promise.
+/// A point of a line, and whether the system had fallen behind the offered rate there.
+type Sample = ((f64, f64), bool);
+
+/// A chart for each panel. `samples` are those of a system with a promise.
 fn charts(
     run: &Recording,
     what: &str,
     x: fn() -> Axis,
-    points: impl Fn(&str, &str) -> Vec<(f64, f64)>,
+    samples: impl Fn(&str, &str) -> Vec<Sample>,
 ) -> Vec<Chart> {
-    let line = |(color, (name, system, promise)): (usize, &(&str, &str, &str))| Line {
-        name: (*name).to_owned(),
-        color,
-        points: points(system, promise),
+    let line = |(color, (name, system, promise)): (usize, &(&str, &str, &str))| {
+        let samples = samples(system, promise);
+        Line {
+            name: (*name).to_owned(),
+            color,
+            points: samples.iter().map(|(point, _)| *point).collect(),
+            saturated: samples.iter().filter_map(|&(point, is)| is.then_some(point)).collect(),
+        }
     };
     let chart = |panel: Panel<'_>| Chart {
         title: format!("{}: {what}", panel.title),
@@ -316,9 +316,11 @@ pub fn percentile_curve(latencies: &Latencies) -> Vec<(f64, f64)> {
 fn percentile_curves(run: &Recording, cells: &[Cell<'_>]) -> Vec<Chart> {
     let of = |latencies: fn(&'_ Cell<'_>) -> Latencies| {
         move |system: &str, promise: &str| {
-            let cell = find(cells, system, promise, Point::Equal);
-            let cell = cell.filter(|cell| !cell.saturated());
-            cell.map_or(Vec::new(), |cell| percentile_curve(&latencies(cell)))
+            let Some(cell) = find(cells, system, promise, Point::Equal) else { return Vec::new() };
+            percentile_curve(&latencies(cell))
+                .into_iter()
+                .map(|it| (it, cell.saturated()))
+                .collect()
         }
     };
     let acknowledged =
@@ -338,13 +340,14 @@ fn load_curves(run: &Recording, cells: &[Cell<'_>]) -> Vec<Chart> {
         |system, promise| {
             let steps = cells.iter().filter(|cell| {
                 let own = cell.system == system && cell.promise == promise;
-                own && matches!(cell.point, Point::Percent(_)) && !cell.saturated()
+                own && matches!(cell.point, Point::Percent(_))
             });
-            let p99 = |cell: &Cell<'_>| match cell.acknowledged.count() {
-                0 => cell.consumed.known(99.0),
-                _ => cell.acknowledged.known(99.0),
+            // At the offered rate, since the achieved one stops growing when a system is saturated.
+            let sample = |cell: &Cell<'_>| {
+                let p99 = millis(cell.latencies().known(99.0)?);
+                Some(((cell.turns[0].offered? / 1e3, p99), cell.saturated()))
             };
-            steps.filter_map(|cell| Some((cell.rate().median / 1e3, millis(p99(cell)?)))).collect()
+            steps.filter_map(sample).collect()
         },
     )
 }
@@ -360,7 +363,8 @@ fn series(run: &Recording) -> Vec<Chart> {
                 own && turn.point == Point::Equal
             });
             let seconds = turns.flat_map(|turn| &turn.seconds).filter(|second| second.done > 0);
-            let point = |(at, second): (usize, &Second)| (at as f64 + 1.0, millis(second.max));
+            let point =
+                |(at, second): (usize, &Second)| ((at as f64 + 1.0, millis(second.max)), false);
             seconds.enumerate().map(point).collect()
         },
     )

@@ -25,6 +25,9 @@ pub const SCHEMA: u32 = 1;
 pub struct Recording {
     /// [`SCHEMA`].
     pub schema: u32,
+    /// The command that made it.
+    #[serde(default)]
+    pub kind: Kind,
     /// When it began, in seconds since 1970.
     pub began: u64,
     /// Command, machine, disk, build: a name and a text each.
@@ -54,6 +57,27 @@ pub struct Recording {
     pub noise: Option<Disturbance>,
     /// Why the run ended early.
     pub failure: Option<String>,
+}
+
+/// The command that made a run.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// `perf acks`.
+    #[default]
+    Acks,
+    /// `perf bulk`.
+    Bulk,
+}
+
+impl Kind {
+    /// The title of its report.
+    pub fn title(&self) -> String {
+        match self {
+            Kind::Acks => "The cost of acknowledgements".into(),
+            Kind::Bulk => "Throughput and latency of large batches".into(),
+        }
+    }
 }
 
 /// A cluster, as its brokers describe it and a topic of the run.

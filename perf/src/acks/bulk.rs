@@ -2,6 +2,7 @@
 //! replicas, which is the shape of the cluster benchmark that Apache Iggy publishes.
 
 use crate::error::PerfError;
+use crate::recording::Kind;
 
 /// Records per second: 800 MB/s.
 const RATE: f64 = 800_000.0;
@@ -36,6 +37,7 @@ pub fn run(Args { acks }: Args) -> Result<(), PerfError> {
         no_ladder: true,
         no_consumer: true,
         wanted_rate: Some((RATE, PEAK_SHARE)),
+        kind: Kind::Bulk,
         ..acks
     })
 }

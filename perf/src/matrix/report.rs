@@ -154,6 +154,7 @@ impl Part<'_> {
             name: cell.first.system.clone(),
             color,
             points: page::percentile_curve(&cell.consumed),
+            saturated: Vec::new(),
         };
         let chart = |row: &Vec<Cell<'_>>| Chart {
             title: format!("{}: {}", row[0].first.workload, self.title),
@@ -195,7 +196,7 @@ fn html_of(run: &Run, parts: &[Part<'_>]) -> Markup {
                 main {
                     @for part in parts {
                         (page::table(&part.sheet()))
-                        (page::drawn(&format!("Latency with {}", part.title), words, &part.charts()))
+                        (page::drawn(&format!("Latency with {}", part.title), words, &part.charts(), Chart::svg))
                     }
                     section {
                         h2 { "How this was measured" }

@@ -12,6 +12,8 @@ const LEFT: f64 = 44.0;
 const RIGHT: f64 = 14.0;
 const TOP: f64 = 8.0;
 const BOTTOM: f64 = 34.0;
+/// The height of a name in the legend of a file.
+const LEGEND_ROW: f64 = 15.0;
 /// Lines of a linear axis, at most.
 const TICKS_MAX: f64 = 5.0;
 
@@ -35,6 +37,24 @@ pub struct Line {
     pub color: usize,
     /// Its points, in the units of the axes.
     pub points: Vec<(f64, f64)>,
+    /// Those of its points at which the system fell behind the offered rate.
+    pub saturated: Vec<(f64, f64)>,
+}
+
+impl Line {
+    /// Whether all its points are saturated. Then it is dashed; otherwise each saturated point has a ring.
+    fn is_saturated(&self) -> bool {
+        !self.points.is_empty() && self.saturated.len() == self.points.len()
+    }
+
+    /// Its name in a legend.
+    fn caption(&self) -> String {
+        match self.saturated.len() {
+            0 => self.name.clone(),
+            _ if self.is_saturated() => format!("{} (saturated)", self.name),
+            _ => format!("{} (○ saturated)", self.name),
+        }
+    }
 }
 
 /// An axis.
@@ -145,32 +165,53 @@ impl Chart {
         self.y.fit(points.iter().map(|point| point.1));
     }
 
-    /// The drawing for a page that has its style.
+    /// The lines that have something to draw. The drawing and the legends show exactly these.
+    fn drawn(&self) -> impl Iterator<Item = &Line> {
+        self.lines.iter().filter(|line| !line.points.is_empty())
+    }
+
+    /// The drawing for a page that has its style, and that names the lines itself.
     pub fn svg(&self) -> Markup {
+        self.figure(html! {})
+    }
+
+    /// The drawing for a page that has its style, above the names of its lines.
+    pub fn svg_with_legend(&self) -> Markup {
+        self.figure(html! {
+            ul.legend {
+                @for line in self.drawn() {
+                    li { span class=(format!("key s{}", line.color % COLORS)) {} (line.caption()) }
+                }
+            }
+        })
+    }
+
+    fn figure(&self, legend: Markup) -> Markup {
         html! {
             figure {
                 figcaption { (self.title) }
                 svg viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) role="img" aria-label=(self.title) { (self.drawing()) }
+                (legend)
             }
         }
     }
 
     /// The drawing as a file of its own, with a title and the names of its lines.
     pub fn file(&self, style: &str) -> String {
-        let names = self.lines.iter().enumerate();
         let name = |(number, line): (usize, &Line)| {
-            let place = LEFT + number as f64 * (WIDTH - LEFT) / self.lines.len() as f64;
+            let y = HEIGHT + (number as f64 + 0.5) * LEGEND_ROW;
             html! {
-                line class=(class(line)) x1=(place) x2=(place + 14.0) y1="-10" y2="-10" {}
-                text x=(place + 18.0) y="-6" { (line.name) }
+                line class=(class(line)) x1=(LEFT) x2=(LEFT + 16.0) y1=(y) y2=(y) {}
+                text x=(LEFT + 20.0) y=(y + 4.0) { (line.caption()) }
             }
         };
+        let height = 22.0 + HEIGHT + self.drawn().count() as f64 * LEGEND_ROW;
         let markup = html! {
-            svg xmlns="http://www.w3.org/2000/svg" viewBox=(format!("0 -42 {WIDTH} {}", HEIGHT + 42.0)) {
+            svg xmlns="http://www.w3.org/2000/svg" viewBox=(format!("0 -22 {WIDTH} {height}")) {
                 style { (PreEscaped(style)) }
-                rect.ground x="0" y="-42" width=(WIDTH) height=(HEIGHT + 42.0) {}
-                text.title x="2" y="-26" { (self.title) }
-                @for named in names.map(name) { (named) }
+                rect.ground x="0" y="-22" width=(WIDTH) height=(height) {}
+                text.title x="2" y="-6" { (self.title) }
+                @for named in self.drawn().enumerate().map(name) { (named) }
                 (self.drawing())
             }
         };
@@ -195,17 +236,25 @@ impl Chart {
             }
             text.end x=(WIDTH - RIGHT) y=(HEIGHT - 4.0) { (self.x.unit) }
             text x="2" y=(HEIGHT - 4.0) { (self.y.unit) }
-            @for line in &self.lines {
+            @for line in self.drawn() {
                 // Only a histogram has latencies from left to right.
                 @if self.x.kind == Kind::Log { polygon class=(format!("area s{}", line.color % COLORS)) points=(path(line)) {} }
-                polyline class=(class(line)) points=(path(line)) { title { (line.name) } }
+                polyline class=(class(line)) points=(path(line)) { title { (line.caption()) } }
+                @if let [(at, value)] = line.points[..] {
+                    circle class=(class(line)) cx=(x(at)) cy=(y(value)) r="1" {}
+                }
+                @if !line.is_saturated() {
+                    @for &(at, value) in &line.saturated {
+                        circle class=(class(line)) cx=(x(at)) cy=(y(value)) r="3.5" {}
+                    }
+                }
             }
         }
     }
 }
 
 fn class(line: &Line) -> String {
-    format!("line s{}", line.color % COLORS)
+    format!("line s{}{}", line.color % COLORS, if line.is_saturated() { " saturated" } else { "" })
 }
 
 #[cfg(test)]

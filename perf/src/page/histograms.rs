@@ -59,10 +59,10 @@ impl<'r> Card<'r> {
         let cells = Vec::from_iter(
             of_systems.enumerate().filter_map(|(number, cell)| Some((number, cell?))),
         );
-        let line = |&(color, cell): &(usize, &Cell<'_>)| Line {
-            name: cell.system.to_owned(),
-            color,
-            points: outline(cell.latencies()),
+        let line = |&(color, cell): &(usize, &Cell<'_>)| {
+            let points = outline(cell.latencies());
+            let saturated = if cell.saturated() { points.clone() } else { Vec::new() };
+            Line { name: cell.system.to_owned(), color, points, saturated }
         };
         let until = if promise.name == "acks=0" { "consumed" } else { "acknowledged" };
         let title = format!("{}: until {until}", label(&promise.name));
