@@ -3,7 +3,7 @@
 //!
 //! Measurements run in turns of a second or two, in random order, so noise on the machine affects
 //! all of them. First each system runs at its maximum with each promise. Then all run at one rate
-//! that all can sustain, and each runs at fractions of its own maximum. Last come the batch sizes.
+//! that all can sustain, and each runs at fractions of its own maximum. The search of `--p99` follows. Last come the batch sizes.
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,16 +19,16 @@ use crate::machine;
 use crate::produce::LoadArgs;
 use crate::recording::{Kind, Load, Point, Recording, SCHEMA};
 use crate::report::{Report, progress};
-use crate::schedule::shuffled;
-use crate::summary::{STOLEN_MAX, cells};
+use crate::summary::cells;
 use crate::tables::sheets;
 use crate::template::marked_batch;
 use crate::units::{self, Rate};
 use crate::warnings::{omissions, warnings};
 use promise::Promise;
+use rounds::{Rounds, length_for};
 use running::{Running, RunningArgs};
 use system::{System, Wanted, Ways};
-use turns::{Bench, Plan, describe};
+use turns::{Bench, Plan};
 
 mod batches;
 pub mod bulk;
@@ -41,7 +41,9 @@ pub mod metrics;
 mod others;
 pub mod promise;
 mod ringbolt;
+mod rounds;
 mod running;
+mod search;
 mod stages;
 mod survey;
 pub mod system;
@@ -59,8 +61,6 @@ const EQUAL_RATE: f64 = 20_000.0;
 const ROUNDS: usize = 5;
 /// The default of `--batches`.
 const BATCHES: [usize; 3] = [1 << 10, 16 << 10, 256 << 10];
-/// A turn is not lengthened beyond this for samples: at a very low rate that would take hours.
-const LENGTHENED_SECONDS_MAX: f64 = 30.0;
 
 /// Options of `perf acks`.
 #[derive(clap::Args, Debug)]
@@ -91,7 +91,12 @@ pub struct Args {
     /// Common rate in records per second [default: 20,000, or half the slowest system's maximum]
     #[arg(long, value_parser = units::parse_rate)]
     rate: Option<Rate>,
-    /// Number of measurements at the maximum and at the common rate [default: 5]
+    /// Also find the highest rate at which each promise keeps its p99 within this time, such as 5ms
+    ///
+    /// The time counts until the acknowledgement; with acks=0, until a consumer has the record.
+    #[arg(long, value_name = "TIME", value_parser = units::parse_latency)]
+    p99: Option<Duration>,
+    /// Number of measurements at the maximum, at the common rate, and at each rate of --p99 [default: 5]
     #[arg(long)]
     rounds: Option<usize>,
     /// Lengthen the turns at the common rate, up to 30 s, to this many requests over all rounds
@@ -187,10 +192,12 @@ impl Args {
     /// The length of a turn at the common `rate`, so that all rounds together have the samples.
     fn seconds_at(&self, rate: f64) -> Duration {
         let default = if self.rounds.is_none() { SAMPLES_FOR_P999 } else { 0 };
-        // The margin is four standard deviations of 10,000 Poisson arrivals.
-        let requests = self.samples.unwrap_or(default) as f64 * 1.04 / self.rounds() as f64;
-        let seconds = requests * self.load.batch as f64 / rate;
-        self.load.seconds.max(Duration::from_secs_f64(seconds.min(LENGTHENED_SECONDS_MAX)))
+        let per_second = rate / self.load.batch as f64;
+        self.load.seconds.max(length_for(
+            self.samples.unwrap_or(default),
+            self.rounds(),
+            per_second,
+        ))
     }
 
     /// The systems with the URLs of their metrics, and the workers.
@@ -242,6 +249,7 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         load: load(&args.load, hosts.load_count().max(1), args.nodes),
         systems: Vec::new(),
         promises: Vec::new(),
+        p99_bound_nanos: args.p99.map(|bound| bound.as_nanos() as u64),
         turns: Vec::new(),
         kills: Vec::new(),
         foreign: Vec::new(),
@@ -351,30 +359,19 @@ fn measure(args: &Args, bench: &mut Bench) -> Result<(), PerfError> {
     Ok(())
 }
 
-/// Measures each system with each promise: at its peak, at the common rate, and up the ladder.
+/// Measures each system with each promise: at its peak, at the common rate, up the ladder, and for the bound.
 fn compare_promises(
     args: &Args,
     bench: &mut Bench,
     progress: &ProgressBar,
 ) -> Result<(), PerfError> {
-    let mut random = args.load.seed;
-    let mut take = |bench: &mut Bench, plans: Vec<Plan>, rounds: usize, seconds: Duration| {
-        let load = LoadArgs { seconds, ..args.load.clone() };
-        for plan in (0..rounds).flat_map(|_| shuffled(plans.clone(), &mut random)) {
-            let mut turn = bench.turn(&load, &plan)?;
-            // The summary leaves such a turn out, and p99.9 needs the samples of all rounds.
-            if turn.stolen > STOLEN_MAX && plan.point == Point::Equal {
-                bench.recording.turns.push(turn);
-                turn = bench.turn(&load, &plan)?;
-            }
-            progress.set_message(describe(&turn));
-            progress.inc(1);
-            bench.recording.turns.push(turn);
-        }
-        Ok::<(), PerfError>(())
-    };
+    let mut rounds = Rounds { random: args.load.seed, progress };
     let plans = peaks(bench);
-    take(bench, plans.clone(), args.rounds(), args.load.seconds)?;
+    rounds.take(
+        bench,
+        &Vec::from_iter(plans.iter().map(|plan| (*plan, args.load.seconds))),
+        args.rounds(),
+    )?;
     let peak = |plan: &Plan| {
         let system = &bench.systems[plan.system].name;
         let turns = bench.recording.turns.iter();
@@ -382,24 +379,25 @@ fn compare_promises(
         // A stall may outlast a short turn, and a schedule needs a rate above 0.
         median(&Vec::from_iter(own.map(|turn| turn.achieved))).max(args.load.batch as f64)
     };
-    let peaks: Vec<f64> = plans.iter().map(peak).collect();
-    let slowest = peaks.iter().copied().fold(f64::MAX, f64::min);
+    let peaks = Vec::from_iter(plans.iter().map(|plan| (*plan, peak(plan))));
+    let slowest = peaks.iter().map(|(_, peak)| *peak).fold(f64::MAX, f64::min);
     let (wanted, share) = args.wanted_rate.unwrap_or((EQUAL_RATE, 0.5));
     let rate = args.rate().unwrap_or(wanted.min((slowest * share).round()));
-    let equal = |plan: &Plan| Plan { point: Point::Equal, rate: Rate::PerSecond(rate), ..*plan };
-    take(bench, plans.iter().map(equal).collect(), args.rounds(), args.seconds_at(rate))?;
-    if args.no_ladder {
-        return Ok(());
+    let equal = |plan: &Plan| {
+        (Plan { point: Point::Equal, rate: Rate::PerSecond(rate), ..*plan }, args.seconds_at(rate))
+    };
+    rounds.take(bench, &Vec::from_iter(plans.iter().map(equal)), args.rounds())?;
+    if !args.no_ladder {
+        let ladder = peaks.iter().flat_map(|(plan, peak)| {
+            LADDER.map(|percent| {
+                let rate = Rate::PerSecond(peak * f64::from(percent) / 100.0);
+                // Most turns are the ladder's: at full length one system would take more than five minutes.
+                (Plan { point: Point::Percent(percent), rate, ..*plan }, args.load.seconds / 2)
+            })
+        });
+        rounds.take(bench, &Vec::from_iter(ladder), LADDER_ROUNDS)?;
     }
-    let ladder = plans.iter().zip(peaks).flat_map(|(plan, peak)| {
-        LADDER.map(|percent| Plan {
-            point: Point::Percent(percent),
-            rate: Rate::PerSecond(peak * f64::from(percent) / 100.0),
-            ..*plan
-        })
-    });
-    // Most turns are the ladder's: at full length one system would take more than five minutes.
-    take(bench, ladder.collect(), LADDER_ROUNDS, args.load.seconds / 2)
+    args.p99.map_or(Ok(()), |bound| search::run(bench, &mut rounds, &peaks, bound, args.rounds()))
 }
 
 /// A turn at peak throughput for each system and promise.

@@ -21,6 +21,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 mod access;
 mod acks;
 mod acls;
+mod bound;
 mod broker;
 mod cluster;
 mod connection;

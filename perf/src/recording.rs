@@ -11,6 +11,7 @@ use crate::error::{PerfError, system};
 use crate::histogram::Encoded;
 use crate::latency::Second;
 use crate::machine::Disturbance;
+use crate::units;
 pub use machines::{DiskFacts, HostFacts, NetworkFacts, PathFacts, WorkerTurn};
 
 mod machines;
@@ -38,6 +39,8 @@ pub struct Recording {
     pub systems: Vec<SystemFacts>,
     /// The promises that were compared.
     pub promises: Vec<PromiseFacts>,
+    /// The bound of `--p99`, in ns.
+    pub p99_bound_nanos: Option<u64>,
     /// Every measurement, in the order in which they were taken.
     pub turns: Vec<Turn>,
     /// The results of reading back after SIGKILL, if requested.
@@ -231,6 +234,8 @@ pub enum Point {
     Equal,
     /// At this percentage of its own maximum.
     Percent(u32),
+    /// At so many records per second, in the search of `--p99`.
+    Rate(u64),
 }
 
 impl fmt::Display for Point {
@@ -239,6 +244,7 @@ impl fmt::Display for Point {
             Point::Max => write!(f, "peak"),
             Point::Equal => write!(f, "fixed rate"),
             Point::Percent(percent) => write!(f, "{percent} % of its peak"),
+            Point::Rate(rate) => write!(f, "trying {} records/s", units::count(*rate as f64)),
         }
     }
 }

@@ -191,6 +191,7 @@ fn name(point: Point) -> String {
         Point::Max => "maximum".into(),
         Point::Equal => "equal rate".into(),
         Point::Percent(percent) => format!("{percent} %"),
+        Point::Rate(rate) => format!("{rate} records/s"),
     }
 }
 

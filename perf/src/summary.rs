@@ -112,8 +112,16 @@ impl Cell<'_> {
 
 /// All cells of a run, in the order of its systems, promises and points.
 pub fn cells(run: &Recording) -> Result<Vec<Cell<'_>>, PerfError> {
+    cells_where(run, |_| true)
+}
+
+/// The cells of a run whose load `is_wanted`.
+pub fn cells_where(
+    run: &Recording,
+    is_wanted: fn(Point) -> bool,
+) -> Result<Vec<Cell<'_>>, PerfError> {
     let mut turns: BTreeMap<(usize, usize, Point), Vec<&Turn>> = BTreeMap::new();
-    for turn in &run.turns {
+    for turn in run.turns.iter().filter(|turn| is_wanted(turn.point)) {
         let system = run.systems.iter().position(|system| system.name == turn.system);
         let promise = run.promises.iter().position(|promise| promise.name == turn.promise);
         let (Some(system), Some(promise)) = (system, promise) else {

@@ -1,6 +1,7 @@
 //! The tables of a run of `perf acks`: the same in the terminal and in the report.
 
 use crate::acks::promise::label;
+use crate::bound::{Bracket, offered};
 use crate::error::PerfError;
 use crate::latency::{Latencies, samples_for};
 use crate::recording::{Point, Recording, Turn};
@@ -30,6 +31,7 @@ pub struct Sheet {
 pub fn sheets(run: &Recording, cells: &[Cell<'_>]) -> Result<Vec<Sheet>, PerfError> {
     let mut sheets = Vec::from_iter(systems::layouts(run));
     sheets.extend([maxima(run, cells), equal_rate(run, cells)]);
+    sheets.extend(run.p99_bound_nanos.map(|bound| bounded(run, cells, bound)));
     sheets.extend((run.systems.len() > 1).then(|| systems::ratios(run, cells)));
     for sweep in &run.sweeps {
         sheets.push(batches::sheet(run, sweep)?);
@@ -178,6 +180,47 @@ fn equal_rate(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
         note: "broker µs: CPU time of all brokers per request, io_uring workers and any consumer's fetches included. \
                p99 CI: the 90 % bootstrap interval of p99, from resampling the same turns. A dash stands for a figure that \
                is unknown, or has too few samples: p99 needs 100, and p99.9 needs 10,000.",
+    }
+}
+
+/// The results of `--p99`.
+fn bounded(run: &Recording, cells: &[Cell<'_>], bound: u64) -> Sheet {
+    let mut rows = Vec::new();
+    for promise in &run.promises {
+        for system in &run.systems {
+            let Bracket { kept, missed } = Bracket::of(cells, &system.name, &promise.name, bound);
+            // A missed rate is expected to saturate.
+            let marks =
+                missed.or(kept).map(Cell::marks).unwrap_or_default().replace(" SATURATED", "");
+            let mut row = row![format!("{}{marks}", label(&promise.name)), system.name];
+            for cell in [kept, missed] {
+                let figures = cell.map(|cell| {
+                    [
+                        units::count(offered(cell)),
+                        units::count(cell.rate().median),
+                        time(cell.latencies(), 99.0),
+                    ]
+                });
+                row.extend(figures.unwrap_or_else(|| ["–"; 3].map(String::from)));
+            }
+            rows.push(row);
+        }
+    }
+    Sheet {
+        title: format!("The highest rate with a p99 within {}", units::time(bound)),
+        header: vec![
+            "promise",
+            "system",
+            "kept at records/s",
+            "achieved",
+            "p99",
+            "missed at",
+            "achieved",
+            "p99",
+        ],
+        rows,
+        note: "A rate is kept if the p99 of all its turns' requests is within the bound, and the middle turn achieved 95 % \
+               of it. acks=0 counts until a consumer has the record, so it needs one.",
     }
 }
 

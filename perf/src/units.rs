@@ -41,6 +41,15 @@ pub fn parse_seconds(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())
 }
 
+/// Parses a latency with its unit, as the command line does: `5ms`, `1.5ms`, `800us`.
+pub fn parse_latency(text: &str) -> Result<Duration, String> {
+    let latency = config::units::parse_duration(text).ok();
+    let latency = latency.filter(|it| !it.is_zero() && *it <= Duration::from_secs(60));
+    latency.ok_or_else(|| {
+        "give a time above 0 and up to 60s with its unit, such as 5ms or 800us".into()
+    })
+}
+
 /// Nanoseconds in the unit that reads best, three digits: `381 µs`, `1.27 ms`, `12.0 s`.
 pub fn time(nanos: u64) -> String {
     let nanos = nanos as f64;
@@ -107,6 +116,10 @@ mod tests {
         );
         assert_eq!(parse_seconds("0.5"), Ok(Duration::from_millis(500)));
         assert!(parse_seconds("-1").is_err());
+        let micros =
+            ["5ms", "1.5ms", "800us", "5 ms"].map(|it| parse_latency(it).unwrap().as_micros());
+        assert_eq!(micros, [5_000, 1_500, 800, 5_000]);
+        assert!(["5", "0ms", "5m", "fast"].map(parse_latency).iter().all(Result::is_err));
     }
 
     #[test]

@@ -26,6 +26,7 @@ pub fn write(dir: &Path, run: &Recording) -> Result<(), PerfError> {
             Point::Max => "max".to_owned(),
             Point::Equal => "equal".to_owned(),
             Point::Percent(percent) => format!("{percent}%"),
+            Point::Rate(rate) => format!("rate-{rate}"),
         };
         let both = [("acknowledged", &cell.acknowledged), ("consumed", &cell.consumed)];
         for (what, latencies) in both {

@@ -99,7 +99,7 @@ impl Bench {
                 let (result, device_stall_nanos) = device.watch(run);
                 let (turn, produced) = result?;
                 // Dirty pages count, too. The ladder's many turns do not wait for their write-back.
-                let is_ladder = matches!(plan.point, Point::Percent(_));
+                let is_ladder = matches!(plan.point, Point::Percent(_) | Point::Rate(_));
                 let after = if is_ladder || produced == 0 { None } else { device.sync()? };
                 let written = after.zip(before).map(|(after, before)| after.saturating_sub(before));
                 let write_amplification = written.map(|bytes| bytes as f64 / produced as f64);

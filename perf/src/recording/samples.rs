@@ -23,6 +23,12 @@ pub fn fixed(system: &str, promise: &str, median: f64, p99: f64) -> Turn {
     Turn { point: Point::Equal, offered: Some(1e3), acknowledged, ..peak(system, promise, 1e3) }
 }
 
+/// A turn of the search for a bound, at `rate` records/s and with this p99 in ms.
+pub fn tried(system: &str, promise: &str, rate: u64, p99: f64) -> Turn {
+    let (point, achieved) = (Point::Rate(rate), rate as f64);
+    Turn { point, offered: Some(achieved), achieved, ..fixed(system, promise, p99 / 2.0, p99) }
+}
+
 /// A run with these turns, and the systems and promises that they name.
 pub fn run(turns: impl IntoIterator<Item = Turn>) -> Recording {
     let empty = json!({
