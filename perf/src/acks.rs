@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use indicatif::ProgressBar;
 
+use crate::conclusion::conclusion;
 use crate::device::budget::Budget;
 use crate::error::{PerfError, during, named};
 use crate::hosts::Hosts;
@@ -311,6 +312,11 @@ fn print(report: &Report, run: &Recording) -> Result<(), PerfError> {
         report.note(&format!("left out           {section}: {why}"));
     }
     warnings(run, &cells).iter().for_each(|warning| report.note(&format!("\n{warning}")));
+    // Last, where a terminal still shows it.
+    report.note("\nConclusion");
+    conclusion(run, &cells)
+        .iter()
+        .for_each(|it| report.note(&format!("{:<9}{}", it.topic, it.text)));
     Ok(())
 }
 

@@ -244,10 +244,20 @@ pub struct Disturbance {
 }
 
 impl Disturbance {
+    /// The share of the cores that was not idle.
+    pub fn busy(&self) -> f64 {
+        self.own + self.foreign + self.stolen
+    }
+
+    /// Whether others took so much that no figure should be quoted.
+    pub fn is_noisy(&self) -> bool {
+        self.foreign + self.stolen > 0.2
+    }
+
     /// In one word or two.
     pub fn verdict(&self) -> &'static str {
         match self.foreign + self.stolen {
-            noisy if noisy > 0.2 => "NOISY: do not quote these figures",
+            _ if self.is_noisy() => "NOISY: do not quote these figures",
             some if some > 0.05 => "some noise",
             _ => "quiet",
         }

@@ -24,6 +24,7 @@ mod acls;
 mod bound;
 mod broker;
 mod cluster;
+mod conclusion;
 mod connection;
 mod coordinator;
 mod counts;

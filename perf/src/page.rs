@@ -4,6 +4,7 @@ use chrono::DateTime;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use crate::acks::promise::{self, label};
+use crate::conclusion::conclusion;
 use crate::error::PerfError;
 use crate::latency::{Latencies, Second};
 use crate::recording::{Point, Recording, Sweep};
@@ -67,6 +68,10 @@ pub fn render(run: &Recording) -> Result<String, PerfError> {
                     p { (subject(run)) " · " (date(run.began)) " UTC" }
                 }
                 main {
+                    section.conclusion {
+                        h2 { "Conclusion" }
+                        dl { @for finding in conclusion(run, &cells) { dt { (finding.topic) } dd { (finding.text) } } }
+                    }
                     @for warning in warnings(run, &cells) { p.warning { (warning) } }
                     (histograms::section(run, &cells))
                     (charted(

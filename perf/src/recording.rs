@@ -307,6 +307,8 @@ pub struct Turn {
     /// The machines that made the load of a running cluster.
     #[serde(default)]
     pub workers: Vec<WorkerTurn>,
+    /// The machine that made the load, if the brokers were started on it.
+    pub shared_machine: Option<WorkerTurn>,
     /// The brokers that got writes, and all that lead a partition.
     pub written_leaders: Option<(usize, usize)>,
     /// The brokers or in-sync replicas that a running cluster lacked at the turn's end.
@@ -376,6 +378,25 @@ impl Recording {
     pub fn is_warm(&self, system: &str) -> bool {
         let facts = self.systems.iter().find(|facts| facts.name == system);
         facts.and_then(|facts| facts.warm_up.as_ref()).is_none_or(|warm_up| warm_up.settled)
+    }
+
+    /// Whether a debug build measured it.
+    pub fn is_debug(&self) -> bool {
+        self.about("build").contains("DEBUG")
+    }
+
+    /// Its promises, from the weakest to the strongest.
+    pub fn promises_by_strength(&self) -> Vec<&PromiseFacts> {
+        let mut promises = Vec::from_iter(&self.promises);
+        promises.sort_by_key(|PromiseFacts { name, .. }| {
+            (
+                name != "acks=0",
+                name.starts_with("acks=all"),
+                name.ends_with("defaults"),
+                name.ends_with("flushed"),
+            )
+        });
+        promises
     }
 
     /// Its turns, those of the sweeps included.

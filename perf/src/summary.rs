@@ -83,8 +83,12 @@ impl Cell<'_> {
 
     /// The load hosts that had no CPU time to spare in half of its turns or more.
     pub fn saturated_hosts(&self) -> BTreeSet<&str> {
-        let saturated =
-            || self.turns.iter().flat_map(|it| &it.workers).filter(|it| it.is_saturated());
+        let saturated = || {
+            let hosts = self.turns.iter().flat_map(|it| &it.workers).filter(|it| it.is_saturated());
+            // Brokers that were started here are meant to keep the machine busy.
+            let shared = self.turns.iter().flat_map(|it| &it.shared_machine);
+            hosts.chain(shared.filter(|it| it.has_saturated_thread()))
+        };
         let is_often =
             |host: &&str| saturated().filter(|it| it.host == *host).count() * 2 >= self.turns.len();
         saturated().map(|it| it.host.as_str()).filter(is_often).collect()
@@ -94,9 +98,16 @@ impl Cell<'_> {
     pub fn marks(&self) -> String {
         let saturated = if self.saturated() { " SATURATED" } else { "" };
         let limited = if self.saturated_hosts().is_empty() { "" } else { " LOAD-LIMITED" };
-        let is_degraded = self.turns.iter().any(|it| it.degraded.is_some());
         let dropped = if self.dropped() > 0 { " DROPPED" } else { "" };
-        format!("{saturated}{limited}{dropped}{}", if is_degraded { " DEGRADED" } else { "" })
+        format!(
+            "{saturated}{limited}{dropped}{}",
+            if self.is_degraded() { " DEGRADED" } else { "" }
+        )
+    }
+
+    /// Whether the cluster lacked a broker or a replica after one of its turns.
+    pub fn is_degraded(&self) -> bool {
+        self.turns.iter().any(|it| it.degraded.is_some())
     }
 
     /// The requests that were sent with acks=0 and never stored.

@@ -8,6 +8,7 @@ use crate::recording::{Point, Recording, Turn};
 use crate::row;
 use crate::summary::{Cell, Spread};
 use crate::units;
+pub use machines::bounds;
 
 mod batches;
 mod machines;

@@ -27,7 +27,7 @@ pub fn warnings(run: &Recording, cells: &[Cell<'_>]) -> Vec<String> {
     all.extend(run.failure.iter().map(|why| {
         format!("INCOMPLETE: do not quote these figures. The run ended early, and that turn is left out: {why}")
     }));
-    if run.about("build").contains("DEBUG") {
+    if run.is_debug() {
         all.push("DEBUG: this is a debug build, and its figures mean nothing.".into());
     }
     all.extend(run.systems.iter().filter_map(|system| {
@@ -117,10 +117,18 @@ pub fn disturbance(run: &Recording) -> Disturbance {
     }
 }
 
+/// The greater of the disturbances of the turns and of the whole run.
+pub fn worst_disturbance(run: &Recording) -> Disturbance {
+    let turns = disturbance(run);
+    run.noise.filter(|whole| sum(whole) > sum(&turns)).unwrap_or(turns)
+}
+
+fn sum(disturbance: &Disturbance) -> f64 {
+    disturbance.foreign + disturbance.stolen
+}
+
 fn noise(run: &Recording) -> Option<String> {
-    let sum = |it: &Disturbance| it.foreign + it.stolen;
-    let worst =
-        run.noise.into_iter().chain([disturbance(run)]).max_by(|a, b| sum(a).total_cmp(&sum(b)))?;
+    let worst = worst_disturbance(run);
     let workers = run.turns.iter().flat_map(|turn| &turn.workers);
     let noisiest = workers.max_by(|a, b| sum(&a.machine).total_cmp(&sum(&b.machine)));
     let cause = if noisiest.is_some() {

@@ -281,6 +281,7 @@ fn record(
         write_amplification: None,
         device_stall_nanos: None,
         // Brokers that were started here are meant to share a busy machine with the load.
+        shared_machine: workers.first().filter(|_| !system.is_running()).cloned(),
         workers: if system.is_running() { workers } else { Vec::new() },
         written_leaders: None,
         degraded: None,

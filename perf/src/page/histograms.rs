@@ -15,8 +15,7 @@ use crate::units;
 const BARS_PER_DECADE: f64 = 12.0;
 
 pub(super) fn section(run: &Recording, cells: &[Cell<'_>]) -> Markup {
-    let mut promises = Vec::from_iter(&run.promises);
-    promises.sort_by_key(|it| rank(&it.name));
+    let promises = run.promises_by_strength();
     let mut cards =
         Vec::from_iter(promises.into_iter().map(|promise| Card::new(run, cells, promise)));
     let points = Vec::from_iter(cards.iter().flat_map(|card| card.chart.points()));
@@ -33,16 +32,6 @@ pub(super) fn section(run: &Recording, cells: &[Cell<'_>]) -> Markup {
             div.charts { @for card in &cards { (card.markup(run)) } }
         }
     }
-}
-
-/// From the weakest promise to the strongest.
-fn rank(name: &str) -> (bool, bool, bool, bool) {
-    (
-        name != "acks=0",
-        name.starts_with("acks=all"),
-        name.ends_with("defaults"),
-        name.ends_with("flushed"),
-    )
 }
 
 struct Card<'r> {

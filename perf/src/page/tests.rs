@@ -44,3 +44,10 @@ fn each_command_has_its_own_title() {
     assert!(page(Kind::Acks).contains("<h1>The cost of acknowledgements: a</h1>"));
     assert!(page(Kind::Bulk).contains("<h1>Throughput and latency of large batches: a</h1>"));
 }
+
+#[test]
+fn the_report_opens_with_its_conclusion_in_which_names_stay_text() {
+    let page = render(&run([fixed("<b>a", "acks=1", 1.0, 2.0)])).unwrap();
+    let opening = r#"<main><section class="conclusion"><h2>Conclusion</h2><dl><dt>Cost</dt><dd>On &lt;b&gt;a, "#;
+    assert!(page.contains(opening) && !page.contains("<b>"), "{page}");
+}

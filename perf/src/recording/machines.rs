@@ -81,7 +81,11 @@ impl WorkerTurn {
 
     /// Whether it had no CPU time to spare.
     pub fn is_saturated(&self) -> bool {
-        let Disturbance { own, foreign, stolen } = self.machine;
-        self.busiest_thread.max(own + foreign + stolen) > BUSY_MAX
+        self.has_saturated_thread() || self.machine.busy() > BUSY_MAX
+    }
+
+    /// Whether one of its threads had no CPU time to spare.
+    pub fn has_saturated_thread(&self) -> bool {
+        self.busiest_thread > BUSY_MAX
     }
 }

@@ -13,7 +13,7 @@ fn role(is_broker: bool) -> &'static str {
 
 /// The produced bytes per second at which the brokers' disks, the network between the brokers, and that from the load
 /// hosts would be full. The slowest machine counts, since all get an equal share.
-fn bounds(run: &Recording, system: &SystemFacts, consumes: bool) -> [Option<f64>; 3] {
+pub fn bounds(run: &Recording, system: &SystemFacts, consumes: bool) -> [Option<f64>; 3] {
     let Some((layout, network)) = system.layout.as_ref().zip(system.network.as_ref()) else {
         return [None; 3];
     };
