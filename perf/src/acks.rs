@@ -18,11 +18,10 @@ use crate::hosts::Hosts;
 use crate::latency::{SAMPLES_FOR_P999, median};
 use crate::machine;
 use crate::produce::LoadArgs;
-use crate::recording::{Kind, Load, Point, Recording, SCHEMA};
+use crate::recording::{Kind, Load, Point, Recording, SCHEMA, WorkloadFacts};
 use crate::report::{Report, progress};
 use crate::summary::cells;
 use crate::tables::sheets;
-use crate::template::marked_batch;
 use crate::units::{self, Rate};
 use crate::warnings::{omissions, warnings};
 use promise::Promise;
@@ -51,6 +50,7 @@ pub mod system;
 mod turns;
 mod variant;
 mod warm_up;
+pub mod workload;
 
 /// Steps of a system's maximum at which it is measured, in percent.
 const LADDER: [u32; 7] = [10, 25, 50, 70, 80, 90, 95];
@@ -63,11 +63,9 @@ const ROUNDS: usize = 5;
 /// The default of `--batches`.
 const BATCHES: [usize; 3] = [1 << 10, 16 << 10, 256 << 10];
 
-/// Options of `perf acks`.
+/// The options that do not describe the load, which `perf workload` has too.
 #[derive(clap::Args, Debug)]
-#[command(mut_arg("seconds", |arg| arg.default_value("2")))]
-#[command(mut_arg("warm_up", |arg| arg.default_value("0.3")))]
-pub struct Args {
+struct CommonArgs {
     /// Systems to measure: ringbolt, kafka, or NAME=COMMAND LINE with {port} and {data} in it
     ///
     /// ringbolt:NAME=VALUE:… is a variant with other nodes, shards, broker (its binary) or broker
@@ -89,9 +87,6 @@ pub struct Args {
     /// acks=1 and acks=all alone stand for the unsynced ones, and "flushed" for "synced".
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = promise::parse)]
     promises: Vec<Promise>,
-    /// Common rate in records per second [default: 20,000, or half the slowest system's maximum]
-    #[arg(long, value_parser = units::parse_rate)]
-    rate: Option<Rate>,
     /// Also find the highest rate at which each promise keeps its p99 within this time, such as 5ms
     ///
     /// The time counts until the acknowledgement; with acks=0, until a consumer has the record.
@@ -100,6 +95,37 @@ pub struct Args {
     /// Number of measurements at the maximum, at the common rate, and at each rate of --p99 [default: 5]
     #[arg(long)]
     rounds: Option<usize>,
+    /// Disk space for a turn, at most two thirds of what is free; long turns get retention.bytes
+    ///
+    /// A running cluster exceeds it, unless its log.retention.check.interval.ms is much shorter than a turn.
+    #[arg(long, value_name = "SIZE", default_value = "10g", value_parser = units::parse_size)]
+    disk_budget: usize,
+    /// Directory for run.json, report.html and the histograms
+    #[arg(long, value_name = "DIR", default_value = "target/perf")]
+    out: PathBuf,
+    #[command(flatten)]
+    ways: Ways,
+}
+
+/// The times that a workload file sets.
+#[derive(Clone, Copy, Debug)]
+struct Durations {
+    /// The warm-up of each system.
+    warm_up: Duration,
+    /// The time of all rounds at the fixed rate, for each system and promise.
+    measured: Duration,
+}
+
+/// Options of `perf acks`.
+#[derive(clap::Args, Debug)]
+#[command(mut_arg("seconds", |arg| arg.default_value("2")))]
+#[command(mut_arg("warm_up", |arg| arg.default_value("0.3")))]
+pub struct Args {
+    #[command(flatten)]
+    common: CommonArgs,
+    /// Common rate in records per second [default: 20,000, or half the slowest system's maximum]
+    #[arg(long, value_parser = units::parse_rate)]
+    rate: Option<Rate>,
     /// Lengthen the turns at the common rate, up to 30 s, to this many requests over all rounds
     /// [default: the 10000 that p99.9 needs, or 0 with --rounds]
     #[arg(long, value_name = "N")]
@@ -111,11 +137,6 @@ pub struct Args {
     /// Also write the largest batches for this long in one turn, to outlast the page cache
     #[arg(long, value_name = "SECONDS", value_parser = units::parse_seconds)]
     sustain: Option<Duration>,
-    /// Disk space for a turn, at most two thirds of what is free; long turns get retention.bytes
-    ///
-    /// A running cluster exceeds it, unless its log.retention.check.interval.ms is much shorter than a turn.
-    #[arg(long, value_name = "SIZE", default_value = "10g", value_parser = units::parse_size)]
-    disk_budget: usize,
     /// Longest warm-up of a system; one whose cost per request has not settled gets no ratios
     #[arg(long, value_name = "SECONDS", default_value = "300", value_parser = units::parse_seconds)]
     warm_up_max: Duration,
@@ -126,16 +147,11 @@ pub struct Args {
     #[arg(long)]
     no_consumer: bool,
     /// Also kill each broker with SIGKILL under load, and check its acknowledged writes
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["bootstrap", "command_config"])]
     kill: bool,
     /// Also have Kafka's own tools measure each system
-    #[arg(long)]
+    #[arg(long, conflicts_with = "command_config")]
     cross_check: bool,
-    /// Directory for run.json, report.html and the histograms
-    #[arg(long, value_name = "DIR", default_value = "target/perf")]
-    out: PathBuf,
-    #[command(flatten)]
-    ways: Ways,
     #[command(flatten)]
     load: LoadArgs,
     #[command(flatten)]
@@ -146,13 +162,18 @@ pub struct Args {
     /// The command that the user has run.
     #[arg(skip)]
     kind: Kind,
+    /// Replaces `--warm-up-max`, and the length of the turns at the common rate.
+    #[arg(skip)]
+    durations: Option<Durations>,
 }
 
 impl Args {
     fn check(&self) -> Result<(), PerfError> {
         self.load.check()?;
         match self.rate {
-            _ if ![1, 3].contains(&self.nodes) => Err(PerfError::Usage("--nodes is 1 or 3".into())),
+            _ if ![1, 3].contains(&self.common.nodes) => {
+                Err(PerfError::Usage("--nodes is 1 or 3".into()))
+            }
             _ if self.rounds() == 0 => Err(PerfError::Usage("--rounds is at least 1".into())),
             _ if self.load.seconds.is_zero() || self.sustain == Some(Duration::ZERO) => {
                 Err(PerfError::Usage("--seconds and --sustain are above 0".into()))
@@ -160,12 +181,13 @@ impl Args {
             _ if self.batches.iter().any(|size| !(self.load.size..=1 << 30).contains(size)) => {
                 Err(PerfError::Usage("--batches are between --size and 1g".into()))
             }
-            _ if self.disk_budget < 64 << 20 => {
+            _ if self.common.disk_budget < 64 << 20 => {
                 Err(PerfError::Usage("--disk-budget is at least 64m".into()))
             }
             _ if self
+                .common
                 .replicas
-                .zip(self.min_insync_replicas)
+                .zip(self.common.min_insync_replicas)
                 .is_some_and(|(all, min)| min > all) =>
             {
                 Err(PerfError::Usage("--min-insync-replicas is at most --replicas".into()))
@@ -176,11 +198,15 @@ impl Args {
     }
 
     fn rounds(&self) -> usize {
-        self.rounds.unwrap_or(ROUNDS)
+        self.common.rounds.unwrap_or(ROUNDS)
     }
 
     fn batches(&self) -> &[usize] {
-        if self.batches.is_empty() && self.promises.is_empty() { &BATCHES } else { &self.batches }
+        if self.batches.is_empty() && self.common.promises.is_empty() {
+            &BATCHES
+        } else {
+            &self.batches
+        }
     }
 
     fn rate(&self) -> Option<f64> {
@@ -190,9 +216,19 @@ impl Args {
         }
     }
 
+    /// The rounds at the peak. A workload with a rate of its own is driven no harder, unless `--p99` asks for that.
+    fn peak_rounds(&self) -> usize {
+        let keeps_its_rate =
+            self.durations.is_some() && self.rate.is_some() && self.common.p99.is_none();
+        if keeps_its_rate { 0 } else { self.rounds() }
+    }
+
     /// The length of a turn at the common `rate`, so that all rounds together have the samples.
     fn seconds_at(&self, rate: f64) -> Duration {
-        let default = if self.rounds.is_none() { SAMPLES_FOR_P999 } else { 0 };
+        if let Some(durations) = self.durations {
+            return durations.measured.div_f64(self.rounds() as f64);
+        }
+        let default = if self.common.rounds.is_none() { SAMPLES_FOR_P999 } else { 0 };
         let per_second = rate / self.load.batch as f64;
         self.load.seconds.max(length_for(
             self.samples.unwrap_or(default),
@@ -203,8 +239,11 @@ impl Args {
 
     /// The systems with the URLs of their metrics, and the workers.
     fn subjects(&self) -> Result<Running, PerfError> {
-        let own =
-            if self.against.is_empty() { vec![Wanted::Ringbolt] } else { self.against.clone() };
+        let own = if self.common.against.is_empty() {
+            vec![Wanted::Ringbolt]
+        } else {
+            self.common.against.clone()
+        };
         let clusters = own.into_iter().map(|wanted| (wanted, Vec::new())).collect();
         Ok(self.running.open()?.unwrap_or(Running { clusters, hosts: Hosts::default() }))
     }
@@ -230,27 +269,32 @@ pub fn report(args: &ReportArgs) -> Result<(), PerfError> {
 pub fn run(args: &Args) -> Result<(), PerfError> {
     args.check()?;
     // Fail before the measurement, so that its results are not lost.
-    fs::create_dir_all(&args.out).map_err(named("making", &args.out))?;
+    fs::create_dir_all(&args.common.out).map_err(named("making", &args.common.out))?;
     let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let Running { clusters, hosts } = args.subjects()?;
-    let systems: Result<Vec<_>, _> =
-        clusters.iter().map(|(one, _)| System::start(one, &args.ways, args.nodes)).collect();
+    let systems: Result<Vec<_>, _> = clusters
+        .iter()
+        .map(|(one, _)| System::start(one, &args.common.ways, args.common.nodes))
+        .collect();
     let systems = systems?;
     let directory = systems[0].directory();
     let subjects: Vec<u32> = systems.iter().flat_map(|one| one.pids()).copied().collect();
     let report = Report::begin(&directory, &subjects);
-    let promises =
-        if args.promises.is_empty() { promise::all().collect() } else { args.promises.clone() };
+    let promises = if args.common.promises.is_empty() {
+        promise::all().collect()
+    } else {
+        args.common.promises.clone()
+    };
     let machine = machine::describe(&directory);
     let recording = Recording {
         schema: SCHEMA,
         kind: args.kind.clone(),
         began,
         machine: machine.into_iter().map(|(key, text)| (key.to_owned(), text)).collect(),
-        load: load(&args.load, hosts.load_count().max(1), args.nodes),
+        load: load(&args.load, hosts.load_count().max(1), args.common.nodes),
         systems: Vec::new(),
         promises: Vec::new(),
-        p99_bound_nanos: args.p99.map(|bound| bound.as_nanos() as u64),
+        p99_bound_nanos: args.common.p99.map(|bound| bound.as_nanos() as u64),
         turns: Vec::new(),
         kills: Vec::new(),
         foreign: Vec::new(),
@@ -261,19 +305,19 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
         failure: None,
     };
     let budget = match systems[0].is_running() {
-        true => Budget(args.disk_budget as u64),
-        false => Budget::within(&directory, args.disk_budget as u64)?,
+        true => Budget(args.common.disk_budget as u64),
+        false => Budget::within(&directory, args.common.disk_budget as u64)?,
     };
     let mut bench = Bench {
         load: args.load.clone(),
-        replication: (args.replicas, args.min_insync_replicas),
+        replication: (args.common.replicas, args.common.min_insync_replicas),
         consumes: !args.no_consumer,
         budget,
         systems,
         metrics: Vec::new(),
         hosts,
         subjects,
-        kafka: args.ways.kafka.clone(),
+        kafka: args.common.ways.kafka.clone(),
         promises,
         recording,
     };
@@ -286,9 +330,9 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     // Running systems keep using the machine.
     drop((systems, hosts));
     // Also without a turn, so that the report of an earlier run is not taken for this one's.
-    files::write(&args.out, &recording)?;
+    files::write(&args.common.out, &recording)?;
     print(&report, &recording)?;
-    report.note(&format!("\nreport   {}", args.out.join("report.html").display()));
+    report.note(&format!("\nreport   {}", args.common.out.join("report.html").display()));
     if recording.noise.is_some() {
         report.end();
     }
@@ -325,13 +369,18 @@ fn measure(args: &Args, bench: &mut Bench) -> Result<(), PerfError> {
     let steps = if args.no_ladder { 0 } else { LADDER.len() * LADDER_ROUNDS };
     let kills = if args.kill { each } else { 0 };
     let batches = args.batches().len() * args.rounds() + usize::from(args.sustain.is_some());
-    let progress =
-        progress(each * (2 * args.rounds() + steps) + bench.systems.len() * batches + kills);
+    let progress = progress(
+        each * (args.peak_rounds() + args.rounds() + steps) + bench.systems.len() * batches + kills,
+    );
     for system in 0..bench.systems.len() {
         progress.set_message(format!("{}: warming up", bench.systems[system].name));
         let rate = args.rate().unwrap_or(args.wanted_rate.map_or(EQUAL_RATE, |(rate, _)| rate));
-        let warm_up = warm_up::run(bench, system, rate, args.warm_up_max)
-            .map_err(during(format!("{}, warm-up", bench.systems[system].name)))?;
+        let warm_up = match args.durations {
+            Some(it) => warm_up::run_for(bench, system, args.rate.unwrap_or(Rate::Max), it.warm_up),
+            None => warm_up::run(bench, system, rate, args.warm_up_max),
+        };
+        let warm_up =
+            warm_up.map_err(during(format!("{}, warm-up", bench.systems[system].name)))?;
         bench.recording.systems[system].warm_up = Some(warm_up);
     }
     compare_promises(args, bench, &progress)?;
@@ -376,7 +425,7 @@ fn compare_promises(
     rounds.take(
         bench,
         &Vec::from_iter(plans.iter().map(|plan| (*plan, args.load.seconds))),
-        args.rounds(),
+        args.peak_rounds(),
     )?;
     let peak = |plan: &Plan| {
         let system = &bench.systems[plan.system].name;
@@ -403,7 +452,9 @@ fn compare_promises(
         });
         rounds.take(bench, &Vec::from_iter(ladder), LADDER_ROUNDS)?;
     }
-    args.p99.map_or(Ok(()), |bound| search::run(bench, &mut rounds, &peaks, bound, args.rounds()))
+    args.common
+        .p99
+        .map_or(Ok(()), |bound| search::run(bench, &mut rounds, &peaks, bound, args.rounds()))
 }
 
 /// A turn at peak throughput for each system and promise.
@@ -419,10 +470,16 @@ fn load(load: &LoadArgs, hosts: usize, replicas: usize) -> Load {
     Load {
         record_bytes: load.size,
         batch_records: load.batch,
-        batch_bytes: marked_batch(load.batch, load.size, load.seed).len(),
-        connections: load.connections * hosts,
+        batch_bytes: load.batch_bytes(),
+        connections: load.connections * load.topics() * hosts,
         partitions: load.partitions * hosts as i32,
         in_flight: load.in_flight,
         replicas,
+        workload: load.traffic.as_ref().map(|it| WorkloadFacts {
+            topics: it.topics,
+            subscriptions: it.subscriptions,
+            consumers: it.consumers * hosts,
+            records: it.describe_records(),
+        }),
     }
 }

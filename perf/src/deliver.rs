@@ -35,6 +35,8 @@ pub struct Delivered {
     pub latencies: Latencies,
     /// Batches of this run that arrived.
     pub batches: u64,
+    /// How often each of them should arrive.
+    pub subscriptions: u64,
     /// Those that came after a later one of their connection and partition, or twice.
     pub disordered: u64,
     /// The share of a core that the busiest consumer has used, from 0 to 1.
@@ -43,7 +45,13 @@ pub struct Delivered {
 
 impl Delivered {
     fn new() -> Delivered {
-        Delivered { latencies: Latencies::new(), batches: 0, disordered: 0, busiest: 0.0 }
+        Delivered {
+            latencies: Latencies::new(),
+            batches: 0,
+            subscriptions: 1,
+            disordered: 0,
+            busiest: 0.0,
+        }
     }
 
     /// Adds the results of other consumers.
@@ -59,35 +67,65 @@ impl Delivered {
 pub struct Following {
     threads: Vec<JoinHandle<Result<Delivered, PerfError>>>,
     progress: Arc<Progress>,
+    subscriptions: u64,
 }
 
 /// The state that the consumers share.
 struct Progress {
-    /// Batches that will have been stored; `u64::MAX` as long as that is not known.
+    /// Batches that should arrive; `u64::MAX` as long as that is not known.
     expected: AtomicU64,
     arrived: AtomicU64,
 }
 
-/// Consumers that have connected.
-pub struct Consumers(Vec<Consumer>);
+/// The consumers of each topic.
+#[derive(Clone, Copy)]
+pub struct Readers {
+    /// How often each batch is read.
+    pub subscriptions: usize,
+    /// The consumers that share the partitions in each subscription.
+    pub consumers: usize,
+    /// Whether they read only up to the first open transaction.
+    pub read_committed: bool,
+}
 
-/// Connects one consumer per leader at the offsets `from`, by partition. With `committed` it reads up to the
-/// first open transaction of each.
+/// Consumers that have connected.
+pub struct Consumers {
+    all: Vec<Consumer>,
+    subscriptions: u64,
+}
+
+/// Connects each consumer to the leaders of its partitions. `from` has the first offsets by topic and partition.
 pub fn prepare(
-    topic: &Topic,
-    from: &[i64],
+    topics: &[Topic],
+    from: &[Vec<i64>],
     run: &Run,
-    committed: bool,
+    readers: Readers,
 ) -> Result<Consumers, PerfError> {
     let warm = run.warm_up.as_nanos() as u64;
     let window = warm..warm + run.time.as_nanos() as u64;
-    let consumer = |route| {
-        let consumer = Consumer::new(topic, route, from, load::clock(), window.clone())?;
-        Ok(Consumer { isolation_level: committed.into(), ..consumer })
-    };
-    let all: Result<_, PerfError> =
-        topic.routes(topic.leader_count()).into_iter().map(consumer).collect();
-    all.map(Consumers)
+    let mut all = Vec::new();
+    for (topic, from) in topics.iter().zip(from) {
+        for route in (0..readers.subscriptions).flat_map(|_| assign(topic, readers.consumers)) {
+            let consumer = Consumer::new(topic, route, from, load::clock(), window.clone())?;
+            all.push(Consumer { isolation_level: readers.read_committed.into(), ..consumer });
+        }
+    }
+    Ok(Consumers { all, subscriptions: readers.subscriptions as u64 })
+}
+
+/// Deals the partitions to so many `consumers`, and returns their connections. Those beyond the partitions get none.
+fn assign(topic: &Topic, consumers: usize) -> Vec<Route> {
+    let mut routes = Vec::new();
+    for Route { leader, partitions } in topic.routes(topic.leader_count()) {
+        let mut shares = BTreeMap::<usize, Vec<i32>>::new();
+        partitions
+            .into_iter()
+            .for_each(|it| shares.entry(it as usize % consumers).or_default().push(it));
+        routes.extend(
+            shares.into_values().map(|partitions| Route { leader: leader.clone(), partitions }),
+        );
+    }
+    routes
 }
 
 impl Consumers {
@@ -99,7 +137,8 @@ impl Consumers {
             let progress = progress.clone();
             std::thread::spawn(move || Consumer { clock, ..consumer }.follow(&progress))
         };
-        Following { threads: self.0.into_iter().map(start).collect(), progress }
+        let threads = self.all.into_iter().map(start).collect();
+        Following { threads, progress, subscriptions: self.subscriptions }
     }
 }
 
@@ -121,8 +160,8 @@ pub fn read_all(topic: &Topic, from: &[i64]) -> Result<Vec<Mark>, PerfError> {
 impl Following {
     /// Waits until all `stored` batches have arrived, or nothing comes any more.
     pub fn finish(self, stored: u64) -> Result<Delivered, PerfError> {
-        self.progress.expected.store(stored, Ordering::Release);
-        let mut all = Delivered::new();
+        self.progress.expected.store(stored * self.subscriptions, Ordering::Release);
+        let mut all = Delivered { subscriptions: self.subscriptions, ..Delivered::new() };
         for thread in self.threads {
             all.merge(&thread.join().expect("no consumer panics")?);
         }
@@ -244,4 +283,15 @@ impl Consumer {
             self.delivered.latencies.record(now.saturating_sub(mark.due));
         }
     }
+}
+
+#[test]
+fn each_partition_has_one_consumer_of_a_subscription() {
+    let leaders = ["a", "b", "a", "b", "a"].map(String::from).into();
+    let topic = Topic { name: "t".into(), id: engine::ids::TopicId::ZERO, leaders };
+    let shares =
+        |consumers| Vec::from_iter(assign(&topic, consumers).into_iter().map(|it| it.partitions));
+    assert_eq!(shares(1), [vec![0, 2, 4], vec![1, 3]]);
+    assert_eq!(shares(4), [vec![0, 4], vec![2], vec![1], vec![3]]);
+    assert_eq!(shares(9).len(), 5);
 }

@@ -111,7 +111,7 @@ fn paced(args: &Args, target: &Target, report: &Report) -> Result<(), PerfError>
     };
     let lanes = lanes(&topic, &ranges, args.connections, args.size)?;
     let (warm_up, time, pids) = (args.warm_up, args.seconds, target.pids().to_vec());
-    let run = Run { pace, warm_up, time, answered: true, pids };
+    let run = Run { pace, warm_up, time, answered: true, catch_up_max: None, pids };
     // Consumers copy each byte and the broker does not, so they need every core.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let outcome = load::run_on(cores, &run, load::clock(), lanes)?;
@@ -353,7 +353,14 @@ fn tail_row(
         let lanes = lanes(topic, &[range], 1, chunk)?;
         let pace = Pace::Max { in_flight: args.in_flight };
         let (warm_up, time) = (TURN_WARM_UP, TURN - TURN_WARM_UP);
-        let run = Run { pace, warm_up, time, answered: true, pids: target.pids().to_vec() };
+        let run = Run {
+            pace,
+            warm_up,
+            time,
+            answered: true,
+            catch_up_max: None,
+            pids: target.pids().to_vec(),
+        };
         let outcome = load::run(&run, load::clock(), lanes)?;
         let raw = loopback::stream(chunk, warm_up, time).map_err(system("a loopback stream"))?;
         if turn == 0 {

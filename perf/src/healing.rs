@@ -148,6 +148,7 @@ fn load(topic: &Topic, batch: usize, in_flight: usize, seconds: Duration) -> Loa
         arrivals: Arrivals::Uniform,
         seed: 1,
         read_committed: false,
+        traffic: None,
     }
 }
 

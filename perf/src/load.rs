@@ -64,6 +64,8 @@ pub struct Run {
     pub time: Duration,
     /// Whether requests are answered (acks=0 is not).
     pub answered: bool,
+    /// How long after its end a schedule's late requests are still sent; `None`: until all are.
+    pub catch_up_max: Option<Duration>,
     /// Processes whose cost is measured.
     pub pids: Vec<u32>,
 }
@@ -129,6 +131,8 @@ pub struct Outcome {
     pub seconds: Seconds,
     /// The share of a core that the busiest sending thread has used, from 0 to 1.
     pub busiest: f64,
+    /// Whether requests stayed unsent after [`Run::catch_up_max`].
+    pub is_cut_short: bool,
 }
 
 impl Outcome {
@@ -143,6 +147,7 @@ impl Outcome {
         self.client += other.client;
         self.elapsed = self.elapsed.max(other.elapsed);
         self.busiest = self.busiest.max(other.busiest);
+        self.is_cut_short |= other.is_cut_short;
     }
 }
 
@@ -180,12 +185,23 @@ struct Part {
     sent: u64,
     seconds: Seconds,
     busy: f64,
+    is_cut_short: bool,
 }
 
 impl Part {
     fn new() -> Part {
         let (timings, seconds) = (Timings::new(), Seconds::default());
-        Part { timings, due: 0, done: 0, bytes: 0, last: 0, sent: 0, seconds, busy: 0.0 }
+        Part {
+            timings,
+            due: 0,
+            done: 0,
+            bytes: 0,
+            last: 0,
+            sent: 0,
+            seconds,
+            busy: 0.0,
+            is_cut_short: false,
+        }
     }
 
     fn record(&mut self, due: u64, begun: u64, over: u64) {
@@ -272,6 +288,7 @@ fn gather(
         all.last = all.last.max(part.last);
         all.seconds.merge(&part.seconds);
         all.busy = all.busy.max(part.busy);
+        all.is_cut_short |= part.is_cut_short;
     }
     Ok(Outcome {
         timings: all.timings,
@@ -280,7 +297,9 @@ fn gather(
         bytes: all.bytes,
         elapsed: Duration::from_nanos(all.last.max(window.to) - window.from),
         sent: all.sent,
-        cost,
+        // The processes have also worked on the backlog of the warm-up, which `done` lacks.
+        cost: if all.is_cut_short { Cost::default() } else { cost },
+        is_cut_short: all.is_cut_short,
         client,
         seconds: all.seconds,
         busiest: all.busy,

@@ -69,11 +69,11 @@ mod tables;
 mod template;
 mod tiers;
 mod topic;
+mod traffic;
 mod transactions;
 mod units;
 mod warnings;
 mod watch;
-mod workload;
 
 #[derive(Parser, Debug)]
 #[command(
@@ -107,12 +107,12 @@ enum Command {
     Jobs(jobs::Args),
     /// Count the allocations, task polls and instructions of a Produce and a Fetch
     Counts(counts::Args),
-    /// Write the report of an `acks` run again, from its run.json
+    /// Write the report of an `acks`, `bulk` or `workload` run again, from its run.json
     Report(acks::ReportArgs),
-    /// Compare two `acks` runs; exit with 1 if the second is worse beyond noise
+    /// Compare two `acks`, `bulk` or `workload` runs; exit with 1 if the second is worse beyond noise
     Compare(regression::Args),
-    /// Run a workload file of the OpenMessaging Benchmark
-    Workload(workload::Args),
+    /// Run a workload file of the OpenMessaging Benchmark, and write a report
+    Workload(Box<acks::workload::Args>),
     /// The effect of a disturbance on unrelated clients
     Scenario(scenario::Args),
     /// The cost of an idle broker with many partitions
@@ -169,7 +169,7 @@ fn main() -> ExitCode {
         Command::Counts(args) => counts::run(&args),
         Command::Report(args) => acks::report(&args),
         Command::Compare(args) => regression::run(&args),
-        Command::Workload(args) => workload::run(&args),
+        Command::Workload(args) => acks::workload::run(*args),
         Command::Scenario(args) => scenario::run(&args),
         Command::Idle(args) => idle::run(&args),
         Command::Scale(args) => scale::run(&args),

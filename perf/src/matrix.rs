@@ -201,7 +201,7 @@ impl Args {
         systems
             .iter()
             .zip(topics)
-            .try_for_each(|(system, topic)| system.delete(&mut system.connect()?, &topic))
+            .try_for_each(|(system, topic)| system.delete(&mut system.connect()?, &[topic]))
     }
 
     /// Runs each mode, and again while the system's JIT compiler is busy. Returns whether that has come to rest.

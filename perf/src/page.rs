@@ -88,13 +88,13 @@ pub fn render(run: &Recording) -> Result<String, PerfError> {
                     (costs(run, &cells, &reasons(CPU)))
                     @for sweep in &run.sweeps { (throughput(run, sweep)?) }
                     (missing(BATCHES, &reasons(BATCHES)))
-                    (charted(
+                    @if run.load.workload.is_none() { (charted(
                         LADDER,
                         "p99 at steps of each system's peak throughput. Further right and lower is better. \
                          A ring marks a step whose rate was not kept.",
                         load_curves(run, &cells),
                         "fewer than two steps had enough requests for a p99",
-                    ))
+                    )) }
                     (charted(
                         SECONDS,
                         "The max latency of each second at the fixed rate, in the order of the turns.",
@@ -408,8 +408,20 @@ fn conditions(run: &Recording) -> Markup {
                 }
                 dt { "requests" }
                 dd {
-                    (run.load.batch_records) " records of " (units::size(run.load.record_bytes as u64)) " each, over "
-                    (run.load.connections) " connections to " (run.load.partitions) " partitions"
+                    (run.load.batch_records) " records of " (units::size(run.load.record_bytes as u64)) " each"
+                    @if run.load.workload.is_none() {
+                        ", over " (run.load.connections) " connections to " (run.load.partitions) " partitions"
+                    }
+                }
+                @if let Some(workload) = &run.load.workload {
+                    dt { "records" }
+                    dd { (workload.records) }
+                    dt { "workload" }
+                    dd {
+                        "topics: " (workload.topics) "; partitions of each: " (run.load.partitions) "; producers in all: "
+                        (run.load.connections) "; subscriptions of each topic: " (workload.subscriptions)
+                        "; consumers of each subscription: " (workload.consumers)
+                    }
                 }
                 @for system in &run.systems { dt { (system.name) } dd { (system.about) } }
                 @for promise in &run.promises {

@@ -1,9 +1,12 @@
 //! `perf produce`: writes at a rate, or at the maximum, and reports the results.
 
+use std::slice;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use client::Answer;
+use engine::env::real::raise_limit;
+use nix::sys::resource::Resource;
 use serde::{Deserialize, Serialize};
 use wire::produce::{
     ProduceRequest, ProduceResponse, RequestPartition, RequestTopic, ResponseTopic,
@@ -12,20 +15,24 @@ use wire::{ErrorCode, Records, encode_request};
 
 use crate::broker::{BrokerArgs, Target};
 use crate::connection::{CLIENT_ID, connect};
-use crate::deliver::{self, Delivered};
+use crate::deliver::{self, Delivered, Readers};
 use crate::error::{PerfError, accepted};
 use crate::latency::Latencies;
 use crate::load::{self, Ask, Clock, Lane, Outcome, Pace, Run, Take};
 use crate::report::Report;
 use crate::row;
-use crate::schedule::Arrivals;
+use crate::schedule::{Arrivals, split_mix};
 use crate::stall::StallTimer;
 use crate::template::{Mark, Template, VALUE_BYTES_MIN, marked_batch};
 use crate::topic::{self, Topic};
+use crate::traffic::{Batcher, Source, Traffic};
 use crate::units::{self, Rate};
 
 /// When the logs have not grown for so long, the rest of what was sent counts as lost.
 const STORE_PATIENCE: Duration = Duration::from_secs(10);
+
+/// A workload's rate may be many times what a system can take, and sending all of it would take hours.
+const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 
 /// The replicas that a write waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -94,6 +101,9 @@ pub struct LoadArgs {
     /// Consumers read up to the first open transaction (isolation.level=read_committed)
     #[arg(long)]
     pub read_committed: bool,
+    /// A user's workload. Then `connections` are the producers of each topic, and `batch` is the records of a request.
+    #[arg(skip)]
+    pub traffic: Option<Traffic>,
 }
 
 /// Options of `perf produce`.
@@ -139,7 +149,7 @@ impl LoadArgs {
     pub fn check(&self) -> Result<(), PerfError> {
         let refuse = |why: String| Err(PerfError::Usage(why));
         match self {
-            _ if self.size < VALUE_BYTES_MIN => {
+            _ if self.size < VALUE_BYTES_MIN && self.traffic.is_none() => {
                 refuse(format!("--size is at least {VALUE_BYTES_MIN}: times are written into it"))
             }
             _ if self.batch == 0 || self.connections == 0 || self.in_flight == 0 => {
@@ -148,6 +158,27 @@ impl LoadArgs {
             _ if self.partitions < 1 => refuse("--partitions is at least 1".into()),
             _ => Ok(()),
         }
+    }
+
+    /// The topics that are written at once.
+    pub fn topics(&self) -> usize {
+        self.traffic.as_ref().map_or(1, |it| it.topics)
+    }
+
+    /// The bytes of a request's batches. With keys that is a sample, since the number of batches varies.
+    pub fn batch_bytes(&self) -> usize {
+        let Some(traffic) = &self.traffic else {
+            return marked_batch(self.batch, self.size, self.seed).len();
+        };
+        let source = Source::new(traffic, self.size, self.partitions as usize);
+        let batcher = Batcher::new(&source, &Vec::from_iter(0..self.partitions), self.seed);
+        let mark = Mark { due: 0, sequence: 0, connection: 0 };
+        batcher
+            .expect("each key has a partition")
+            .next(self.batch, mark)
+            .iter()
+            .map(|(_, it)| it.len())
+            .sum()
     }
 
     fn pace(&self, rate: Rate) -> Pace {
@@ -185,46 +216,58 @@ pub fn measure(
     deliver: bool,
     pids: &[u32],
 ) -> Result<Measured, PerfError> {
-    measure_from(load, topic, (rate, acks), deliver, pids, || Ok(load::clock()))
+    measure_from(load, slice::from_ref(topic), (rate, acks), deliver, pids, || Ok(load::clock()))
 }
 
-/// The same on the clock that `start` returns. It is called when all connections stand ready.
+/// Puts the load on all `topics` at once, on the clock that `start` returns. It is called when all connections stand ready.
 pub fn measure_from(
     load: &LoadArgs,
-    topic: &Topic,
+    topics: &[Topic],
     (rate, acks): (Rate, Acks),
     deliver: bool,
     pids: &[u32],
     start: impl FnOnce() -> Result<Clock, PerfError>,
 ) -> Result<Measured, PerfError> {
-    let batch = marked_batch(load.batch, load.size, load.seed);
-    let lanes = lanes(load, topic, acks, &batch)?;
-    let (warm_up, time) = (load.warm_up, load.seconds);
-    let answered = acks != Acks::None;
-    let run = Run { pace: load.pace(rate), warm_up, time, answered, pids: pids.to_vec() };
-    let before = topic::ends(topic)?;
-    let consumers = deliver.then(|| deliver::prepare(topic, &before, &run, load.read_committed));
+    let batch_bytes = load.batch_bytes();
+    let lanes = match &load.traffic {
+        Some(traffic) => traffic_lanes(load, traffic, topics, acks, batch_bytes)?,
+        None => lanes(load, &topics[0], acks, &marked_batch(load.batch, load.size, load.seed))?,
+    };
+    let run = Run {
+        pace: load.pace(rate),
+        warm_up: load.warm_up,
+        time: load.seconds,
+        answered: acks != Acks::None,
+        catch_up_max: load.traffic.is_some().then_some(CATCH_UP_MAX),
+        pids: pids.to_vec(),
+    };
+    let before = topics.iter().map(topic::ends).collect::<Result<Vec<_>, _>>()?;
+    let (subscriptions, consumers) =
+        load.traffic.as_ref().map_or((1, 1), |it| (it.subscriptions, it.consumers));
+    let readers = Readers { subscriptions, consumers, read_committed: load.read_committed };
+    let consumers = deliver.then(|| deliver::prepare(topics, &before, &run, readers));
     let (consumers, clock) = (consumers.transpose()?, start()?);
     let following = consumers.map(|consumers| consumers.follow(clock));
     let outcome = load::run(&run, clock, lanes)?;
-    let stored = wait_until_stored(topic, &before, outcome.sent, load.batch)?;
+    let stored =
+        wait_until_stored(topics, before.iter().flatten().sum(), outcome.sent, load.batch)?;
     let stored_in = Duration::from_nanos(clock.now());
     let delivered = following.map(|following| following.finish(stored)).transpose()?;
-    Ok(Measured { acks, outcome, delivered, stored, stored_in, batch_bytes: batch.len() })
+    Ok(Measured { acks, outcome, delivered, stored, stored_in, batch_bytes })
 }
 
-/// Waits until the ends of the logs have grown by what was sent; returns by how many batches.
+/// Waits until the sum of the logs' ends has grown from `before` by what was sent; returns by how many requests.
 fn wait_until_stored(
-    topic: &Topic,
-    before: &[i64],
+    topics: &[Topic],
+    before: i64,
     sent: u64,
     records: usize,
 ) -> Result<u64, PerfError> {
     let mut timer = StallTimer::new(STORE_PATIENCE);
     let mut looked = Instant::now();
     loop {
-        let grown: i64 =
-            topic::ends(topic)?.iter().zip(before).map(|(end, start)| end - start).sum();
+        let ends = topics.iter().map(topic::ends).collect::<Result<Vec<_>, _>>()?;
+        let grown = ends.iter().flatten().sum::<i64>() - before;
         let stored = grown.max(0) as u64 / records as u64;
         if stored >= sent || timer.has_expired(stored, looked.elapsed()) {
             return Ok(stored);
@@ -257,6 +300,41 @@ pub fn lanes(
     Ok(lanes)
 }
 
+/// A connection from each producer of each topic to each of its leaders.
+fn traffic_lanes(
+    load: &LoadArgs,
+    traffic: &Traffic,
+    topics: &[Topic],
+    acks: Acks,
+    batch_bytes: usize,
+) -> Result<Vec<Lane>, PerfError> {
+    raise_limit(Resource::RLIMIT_NOFILE);
+    let source = Source::new(traffic, load.size, topics[0].leaders.len());
+    let (mut lanes, mut random) = (Vec::new(), load.seed);
+    for topic in topics {
+        let routes = topic.routes(topic.leader_count());
+        for route in (0..load.connections).flat_map(|_| &routes) {
+            let Some(batcher) = Batcher::new(&source, &route.partitions, split_mix(&mut random))
+            else {
+                continue;
+            };
+            let client = connect(&route.leader)?;
+            let version = topic.version_of::<ProduceRequest<'_>>(&client, 12)?;
+            let ask = TrafficAsk {
+                batcher,
+                records: load.batch,
+                topic: topic.clone(),
+                acks,
+                version,
+                frame: Vec::new(),
+            };
+            let take = ProduceTake { version, bytes: batch_bytes as u64 };
+            lanes.push(Lane::new(client, Box::new(ask), Box::new(take))?);
+        }
+    }
+    Ok(lanes)
+}
+
 /// A request that writes one batch to one partition.
 pub fn produce_request<'a>(
     topic: &'a Topic,
@@ -264,8 +342,18 @@ pub fn produce_request<'a>(
     acks: Acks,
     batch: &'a [u8],
 ) -> ProduceRequest<'a> {
-    let records = Some(Records::Here(batch));
-    let partitions = vec![RequestPartition { index, records }].into();
+    request_for(topic, acks, [(index, batch)])
+}
+
+/// A request that writes each batch to the partition beside it.
+fn request_for<'a>(
+    topic: &'a Topic,
+    acks: Acks,
+    batches: impl IntoIterator<Item = (i32, &'a [u8])>,
+) -> ProduceRequest<'a> {
+    let partition =
+        |(index, batch)| RequestPartition { index, records: Some(Records::Here(batch)) };
+    let partitions = batches.into_iter().map(partition).collect();
     let topic = RequestTopic { name: &topic.name, topic_id: topic.id, partitions };
     ProduceRequest {
         acks: acks.to_wire(),
@@ -308,6 +396,33 @@ impl Ask for ProduceAsk {
     }
 }
 
+/// Builds each request of a workload when it is due.
+struct TrafficAsk {
+    batcher: Batcher,
+    records: usize,
+    topic: Topic,
+    acks: Acks,
+    version: i16,
+    frame: Vec<u8>,
+}
+
+impl Ask for TrafficAsk {
+    fn next(&mut self, mark: Mark) -> &mut [u8] {
+        let batches = self.batcher.next(self.records, mark);
+        let request = request_for(
+            &self.topic,
+            self.acks,
+            batches.iter().map(|(index, batch)| (*index, &batch[..])),
+        );
+        self.frame = encode_request(&request, self.version, 0, Some(CLIENT_ID)).into_bytes();
+        &mut self.frame
+    }
+
+    fn current(&self) -> &[u8] {
+        &self.frame
+    }
+}
+
 struct ProduceTake {
     version: i16,
     bytes: u64,
@@ -322,9 +437,12 @@ impl Take for ProduceTake {
     }
 }
 
-/// The error of the one partition that was written to.
+/// The first error among the partitions that were written to.
 pub fn first_error(response: &ProduceResponse<'_>) -> Result<(), PerfError> {
-    let partition = response.topics.first().and_then(|t: ResponseTopic<'_>| t.partitions.first());
+    let partition = response.topics.first().and_then(|topic: ResponseTopic<'_>| {
+        let failed = topic.partitions.iter().find(|it| it.error_code != ErrorCode::None);
+        failed.or_else(|| topic.partitions.first())
+    });
     match partition {
         Some(partition) => {
             let words = partition.error_message.as_deref().unwrap_or("no more was said");
@@ -354,13 +472,11 @@ impl Measured {
     }
 
     /// Requests per second that were answered in the measured time. Without responses: that were
-    /// sent on schedule, or, at the maximum, stored over the whole run.
+    /// sent on schedule, or, at the maximum, stored over the whole run. The latter also holds for a run that was cut short.
     pub fn rate(&self) -> f64 {
-        match self.acks {
-            Acks::None if self.outcome.due == 0 => {
-                self.stored as f64 / self.stored_in.as_secs_f64()
-            }
-            _ => self.outcome.done as f64 / self.outcome.elapsed.as_secs_f64(),
+        match self.outcome.is_cut_short || self.acks == Acks::None && self.outcome.due == 0 {
+            true => self.stored as f64 / self.stored_in.as_secs_f64(),
+            false => self.outcome.done as f64 / self.outcome.elapsed.as_secs_f64(),
         }
     }
 
@@ -398,10 +514,14 @@ impl Measured {
             return Err(PerfError::Wrong(why));
         }
         match &self.delivered {
-            Some(d) if d.batches != stored || d.disordered > 0 => Err(PerfError::Wrong(format!(
-                "{stored} batches are stored, {} arrived, {} of them out of order or twice",
-                d.batches, d.disordered
-            ))),
+            Some(d) if d.batches != stored * d.subscriptions || d.disordered > 0 => {
+                Err(PerfError::Wrong(format!(
+                    "{} batches should be consumed, {} arrived, {} of them out of order or twice",
+                    stored * d.subscriptions,
+                    d.batches,
+                    d.disordered
+                )))
+            }
             _ => Ok(()),
         }
     }

@@ -71,6 +71,8 @@ pub enum Kind {
     Acks,
     /// `perf bulk`.
     Bulk,
+    /// `perf workload`, with the name of the workload.
+    Workload(String),
 }
 
 impl Kind {
@@ -79,6 +81,7 @@ impl Kind {
         match self {
             Kind::Acks => "The cost of acknowledgements".into(),
             Kind::Bulk => "Throughput and latency of large batches".into(),
+            Kind::Workload(name) => format!("Workload “{name}”"),
         }
     }
 }
@@ -187,6 +190,21 @@ pub struct Load {
     pub in_flight: usize,
     /// Replicas of each partition.
     pub replicas: usize,
+    /// The rest of a user's workload. With one, `connections` are producers, and `partitions` are those of each topic.
+    pub workload: Option<WorkloadFacts>,
+}
+
+/// The part of a user's workload that [`Load`] does not describe.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct WorkloadFacts {
+    /// The topics that were written at once.
+    pub topics: usize,
+    /// The subscriptions of each.
+    pub subscriptions: usize,
+    /// The consumers of each subscription.
+    pub consumers: usize,
+    /// The keys and values, in words.
+    pub records: String,
 }
 
 /// A system under test.

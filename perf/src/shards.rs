@@ -178,6 +178,7 @@ impl System {
                 arrivals: Arrivals::Uniform,
                 seed: 1,
                 read_committed: false,
+                traffic: None,
             };
             let measured = measure(&load, topic, rate, Acks::All, false, &[])?;
             measured.verify().map(|()| measured.outcome)

@@ -190,6 +190,7 @@ fn load_args() -> LoadArgs {
         arrivals: Arrivals::Uniform,
         seed: 1,
         read_committed: false,
+        traffic: None,
     }
 }
 
@@ -197,8 +198,14 @@ fn put_load(load: &LoadArgs, topic: &Topic) -> Result<(), PerfError> {
     let batch = marked_batch(load.batch, load.size, load.seed);
     let lanes = lanes(load, topic, Acks::Leader, &batch)?;
     let pace = Pace::Max { in_flight: load.in_flight };
-    let run =
-        Run { pace, warm_up: load.warm_up, time: load.seconds, answered: true, pids: Vec::new() };
+    let run = Run {
+        pace,
+        warm_up: load.warm_up,
+        time: load.seconds,
+        answered: true,
+        catch_up_max: None,
+        pids: Vec::new(),
+    };
     load::run(&run, load::clock(), lanes).map(|_| ())
 }
 

@@ -110,8 +110,9 @@ fn maxima(run: &Recording, cells: &[Cell<'_>]) -> Sheet {
     };
     Sheet {
         title: format!(
-            "Peak throughput: {} connections, {} requests of {} in flight on each",
+            "Peak throughput: {} {}, {} requests of {} in flight on each connection",
             run.load.connections,
+            if run.load.workload.is_some() { "producers" } else { "connections" },
             run.load.in_flight,
             units::size(run.load.batch_bytes as u64),
         ),

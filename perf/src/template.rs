@@ -14,6 +14,8 @@ const MAGIC: &[u8; 8] = b"\xf5rb\xc1perf";
 /// The part of it that stays before the stamp. No UTF-8 text begins so.
 const PREFIX_BYTES: usize = 4;
 const MARK_BYTES: usize = 8 + 8 + 4;
+/// The record header that holds the mark where the value must stay as it is.
+pub const MARK_HEADER: &str = "perf";
 /// Smallest value that a stamp fits in, in bytes.
 pub const VALUE_BYTES_MIN: usize = PREFIX_BYTES + MARK_BYTES + 4;
 /// Where a batch's CRC stands, and what it covers (see `engine::batch`).
@@ -30,6 +32,17 @@ pub struct Mark {
     pub sequence: u64,
     /// The connection.
     pub connection: u32,
+}
+
+impl Mark {
+    /// The value of a [`MARK_HEADER`].
+    pub fn to_header(self) -> [u8; MARK_BYTES] {
+        let mut bytes = [0; MARK_BYTES];
+        bytes[..8].copy_from_slice(&self.due.to_be_bytes());
+        bytes[8..16].copy_from_slice(&self.sequence.to_be_bytes());
+        bytes[16..].copy_from_slice(&self.connection.to_be_bytes());
+        bytes
+    }
 }
 
 /// Bytes with one batch in them (a request's frame, say) whose mark can be changed.
@@ -58,9 +71,7 @@ impl Template {
     /// Writes a mark. The batch's CRC stays valid.
     pub fn stamp(&mut self, mark: Mark) {
         let (to, behind) = self.bytes[self.mark..].split_at_mut(MARK_BYTES);
-        to[..8].copy_from_slice(&mark.due.to_be_bytes());
-        to[8..16].copy_from_slice(&mark.sequence.to_be_bytes());
-        to[16..].copy_from_slice(&mark.connection.to_be_bytes());
+        to.copy_from_slice(&mark.to_header());
         behind[..4].copy_from_slice(&crc32c::crc32c(to).to_le_bytes());
     }
 }
@@ -130,13 +141,17 @@ pub fn marks<'a>(
     batches(records).map_while(Result::ok).map(|batch| {
         let mut records = batch.records(scratch, DECOMPRESSED_BYTES_MAX).ok();
         let first = records.as_mut().and_then(|records| records.next()?.ok());
-        let mark = first.and_then(|first| parse(first.value?));
+        let mark = first.and_then(|mut first| {
+            match first.headers.find(|(name, _)| *name == MARK_HEADER.as_bytes()) {
+                Some((_, mark)) => parse(mark?),
+                None => parse(first.value?.strip_prefix(&MAGIC[..PREFIX_BYTES])?),
+            }
+        });
         (*batch, mark)
     })
 }
 
-fn parse(value: &[u8]) -> Option<Mark> {
-    let rest = value.strip_prefix(&MAGIC[..PREFIX_BYTES])?;
+fn parse(rest: &[u8]) -> Option<Mark> {
     let number = |at: usize| Some(u64::from_be_bytes(rest.get(at..at + 8)?.try_into().ok()?));
     let connection = u32::from_be_bytes(rest.get(16..20)?.try_into().ok()?);
     Some(Mark { due: number(0)?, sequence: number(8)?, connection })

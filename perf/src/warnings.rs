@@ -23,6 +23,11 @@ pub const LIMITS: &str = "How near the machines' limits";
 
 /// All warnings, the gravest first.
 pub fn warnings(run: &Recording, cells: &[Cell<'_>]) -> Vec<String> {
+    // The names under which the user has set the load.
+    let (rate, seconds, connections) = match run.load.workload {
+        Some(_) => ("producerRate", "--minutes", "producersPerTopic"),
+        None => ("--rate", "--seconds", "--connections"),
+    };
     let mut all = Vec::new();
     all.extend(run.failure.iter().map(|why| {
         format!("INCOMPLETE: do not quote these figures. The run ended early, and that turn is left out: {why}")
@@ -52,7 +57,7 @@ pub fn warnings(run: &Recording, cells: &[Cell<'_>]) -> Vec<String> {
             ));
         }
     }
-    all.extend(load_limits(cells));
+    all.extend(load_limits(cells, connections));
     all.extend(noise(run));
     for system in run.systems.iter().filter(|it| !run.is_warm(&it.name)) {
         all.push(format!(
@@ -64,8 +69,8 @@ pub fn warnings(run: &Recording, cells: &[Cell<'_>]) -> Vec<String> {
     let behind = Vec::from_iter(fixed().filter(|cell| cell.saturated()).map(name));
     if !behind.is_empty() {
         all.push(format!(
-            "SATURATED: turns of {} ended over 1 % behind the fixed rate. After a backlog, lower --rate; after a stall \
-             near a turn's end, raise --seconds.",
+            "SATURATED: turns of {} ended over 1 % behind the fixed rate. After a backlog, lower {rate}; after a stall \
+             near a turn's end, raise {seconds}.",
             behind.join("; ")
         ));
     }
@@ -77,7 +82,7 @@ pub fn warnings(run: &Recording, cells: &[Cell<'_>]) -> Vec<String> {
     }
     let samples = fixed().map(|cell| cell.acknowledged.count().max(cell.consumed.count()));
     if let Some(fewest) = samples.filter(|count| (1..samples_for(99.0)).contains(count)).min() {
-        all.push(format!("FEW SAMPLES: {fewest} requests at the fixed rate give no p99. Raise --seconds or --rate."));
+        all.push(format!("FEW SAMPLES: {fewest} requests at the fixed rate give no p99. Raise {seconds} or {rate}."));
     }
     all
 }
@@ -87,7 +92,7 @@ fn name(cell: &Cell<'_>) -> String {
 }
 
 /// A warning for each load host that had no CPU time to spare.
-fn load_limits(cells: &[Cell<'_>]) -> Vec<String> {
+fn load_limits(cells: &[Cell<'_>], connections: &str) -> Vec<String> {
     let mut hosts = BTreeMap::<&str, (usize, bool)>::new();
     for cell in cells {
         for host in cell.saturated_hosts() {
@@ -100,7 +105,7 @@ fn load_limits(cells: &[Cell<'_>]) -> Vec<String> {
         let also = if is_at_fixed_rate { ", and its latencies shorter" } else { "" };
         format!(
             "LOAD-LIMITED: {host} had no CPU time to spare in {count} of {} measurements. In the marked rows the \
-             cluster's peak may be higher{also}. Add --hosts or --connections.",
+             cluster's peak may be higher{also}. Add --hosts or {connections}.",
             cells.len()
         )
     };
@@ -163,10 +168,11 @@ pub fn omissions(run: &Recording, cells: &[Cell<'_>]) -> Vec<(&'static str, Stri
             all.push((CPU, format!("for {}, {why}", system.name)));
         }
     }
-    if run.sweeps.is_empty() {
+    let has_options = run.load.workload.is_none();
+    if has_options && run.sweeps.is_empty() {
         all.push((BATCHES, unless_failed("it was not asked for: add --batches 1k,16k,256k")));
     }
-    if !cells.iter().any(|cell| matches!(cell.point, Point::Percent(_))) {
+    if has_options && !cells.iter().any(|cell| matches!(cell.point, Point::Percent(_))) {
         all.push((
             LADDER,
             unless_failed("it was not asked for: `acks` measures it without --no-ladder"),

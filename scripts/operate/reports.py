@@ -1,23 +1,44 @@
 #!/usr/bin/env python3
-"""What the tools report: changes of settings, the quorum, a bug report, throttling, certificates, and the console's pages on access.
+"""What the tools report: changes of settings, the quorum, a bug report, throttling, certificates, the console's pages on access,
+and the reports of the perf beside the binary.
 
     RINGBOLT=target/debug/ringbolt scripts/operate/reports.py
 """
 
+import json
 import os
 import re
+import signal
 import ssl
 import subprocess
+import time
 import urllib.request
+from collections import Counter
 from pathlib import Path
 
 import mirrors as m
 from apache import call, has
 from browser import Browser
 from mirrors import ok
-from nodes import Cluster, Node, free_port, run, until
+from nodes import BINARY, ENV, Cluster, Node, free_port, run, until
 
 PASSWORD = "only-in-the-settings"
+PERF = Path(BINARY).with_name("perf")
+BRIEF = ["--rounds", 1, "--seconds", 0.3, "--warm-up", 0.1, "--warm-up-max", 0, "--no-ladder", "--disk-budget", "1g"]
+PAYLOAD = b"an order\n\xff"
+WORKLOAD = f"""name: <b>orders
+topics: 2
+partitionsPerTopic: 4
+keyDistributor: KEY_ROUND_ROBIN
+messageSize: {len(PAYLOAD)}
+payloadFile: order.bin
+subscriptionsPerTopic: 2
+consumerPerSubscription: 2
+producersPerTopic: 2
+producerRate: 12000
+testDurationMinutes: 10
+warmupDurationMinutes: 0
+"""
 
 
 def metric(node: Node, series: str) -> float:
@@ -131,6 +152,114 @@ def created(node: Node, name: str) -> list[int]:
     return [len(it["ReplicaNodes"]) for it in topic["Partitions"]]
 
 
+def start_perf(cluster, command, *words):
+    line = [PERF, command, "--bootstrap", f"shop={cluster.bootstrap}", "--out", "out", *words]
+    return subprocess.Popen(map(str, line), cwd=cluster.home, env=ENV, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+
+def finish_perf(process, code=0):
+    said = process.communicate(timeout=600)[0]
+    assert process.returncode == code, f"it ended with {process.returncode}:\n{said}"
+    return said
+
+
+def recorded(cluster):
+    return json.loads((cluster.home / "out/run.json").read_text())
+
+
+def perf_topics(cluster):
+    """Those of the harness that have records."""
+    return [it["name"] for it in cluster.json("topic", "list") if it["name"].startswith("perf-") and it["bytes"]]
+
+
+def perf_workload(cluster):
+    (cluster.home / "order.bin").write_bytes(PAYLOAD)
+    file = cluster.home / "orders.yaml"
+    file.write_text(WORKLOAD)
+    process = start_perf(cluster, "workload", file, "--rounds", 1)
+    try:
+        until(lambda: len(perf_topics(cluster)) == 2, "both topics")
+        consumer = m.ck.Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "watcher", **m.QUIET})
+        consumer.assign([m.ck.TopicPartition(perf_topics(cluster)[0], it, 0) for it in range(4)])
+        records = []
+        until(lambda: records.extend(consumer.consume(500, 1)) or len({it.partition() for it in records}) == 4 and len(records) > 500)
+        consumer.close()
+    finally:
+        process.send_signal(signal.SIGINT)
+        finish_perf(process, 130)
+    assert {it.value() for it in records} == {PAYLOAD} and not perf_topics(cluster)
+    # librdkafka's murmur2_random is the partitioner of Kafka's Java producer.
+    m.create(cluster.bootstrap, "keys", 4)
+    producer, partitions = m.producer(cluster.bootstrap), {}
+    for record in records:
+        producer.produce("keys", b"", record.key(), on_delivery=lambda _, it: partitions.update({it.key(): it.partition()}))
+    producer.flush(60)
+    assert partitions == {it.key(): it.partition() for it in records} and len(partitions) > 100
+    ok("a workload's records have its payload, and keys on the partitions that a Kafka client chooses")
+
+    workers = ["--hosts", "one,two", "--remote-program", PERF, "-e", """sh -c 'shift; exec "$@"' sh"""]
+    for more, count in ([], 1), (workers, 2):
+        finish_perf(start_perf(cluster, "workload", file, "--rounds", 2, "--minutes", 0.02, *more))
+        run = recorded(cluster)
+        assert [(it["point"], it["offered"], len(it["workers"])) for it in run["turns"]] == [("equal", 12000, count)] * 2, run["turns"]
+        assert {"topics": 2, "subscriptions": 2, "consumers": 2}.items() <= run["load"]["workload"].items(), run["load"]
+        assert (run["load"]["partitions"], run["load"]["connections"]) == (4, 4), run["load"]
+    with Browser() as browser:
+        browser.screen(1280, 900)
+        browser.open((cluster.home / "out/report.html").as_uri())
+        assert browser.value("document.querySelector('h1').innerText") == "Workload “<b>orders”: shop"
+        has(browser.value("document.querySelector('main > :first-child').innerText"), "Conclusion", "On shop, acks=all defaults")
+        assert browser.value("document.documentElement.scrollWidth") <= 1280 and not browser.errors
+    file.write_text(WORKLOAD + "consumerBacklogSizeGB: 1\n")
+    has(finish_perf(start_perf(cluster, "workload", file), 1), "orders.yaml: consumerBacklogSizeGB")
+    ok("a workload writes the report, from here and from two workers, or names the field that it cannot obey")
+
+
+def perf_bound(cluster):
+    said = finish_perf(start_perf(cluster, "acks", *BRIEF, "--promises", "acks=0,acks=1", "--batch", 1, "--samples", 0, "--p99", "1ns"))
+    has(said, "No rate was found at which shop keeps a p99 of", "With acks=0, even", "With acks=1 unsynced, even")
+    turns = recorded(cluster)["turns"]
+    tried = Counter(it["promise"] for it in turns if "rate" in it["point"])
+    assert set(tried) == {"acks=0", "acks=1"} and not any(it["dropped"] for it in turns), tried
+    ok("--p99 searches for each mode, and says so where no rate keeps the bound")
+
+
+def perf_faults(cluster):
+    node = cluster[1]
+    long_turn = [*BRIEF, "--promises", "acks=1", "--size", 100, "--batch", 1, "--in-flight", 1]
+    long_turn[long_turn.index("--seconds") + 1] = 500
+
+    def start_long_turn():
+        earlier, process = perf_topics(cluster), start_perf(cluster, "acks", *long_turn)
+
+        def lasting_topic():
+            """The topics of the warm-up last less than a second."""
+            first = set(perf_topics(cluster)) - set(earlier)
+            time.sleep(5)
+            return first & set(perf_topics(cluster))
+        return process, until(lasting_topic, "the long turn").pop()
+
+    process, topic = start_long_turn()
+    node.process.send_signal(signal.SIGSTOP)
+    process.send_signal(signal.SIGINT)
+    has(finish_perf(process, 130), "interrupted", f"delete these topics by hand: {topic} (no broker answered in 5s)")
+    node.process.send_signal(signal.SIGCONT)
+    ok("Ctrl-C gives a hung broker up, and names the topic that stays")
+
+    process, _ = start_long_turn()
+    node.kill()
+    has(finish_perf(process, 1), "shop with acks=1 unsynced, peak: broker " + node.address, "supports no conclusion")
+    ok("a lost connection names the system, the turn and the broker")
+
+
+def perf() -> None:
+    with Cluster(3, {"default.replication.factor": 1}) as cluster:
+        perf_workload(cluster)
+    with Cluster() as cluster:
+        perf_bound(cluster)
+        perf_faults(cluster)
+
+
 def main() -> None:
     cluster = Cluster(3, {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
                           "super.users": "User:ANONYMOUS", "delegation.token.secret.key": PASSWORD,
@@ -147,6 +276,7 @@ def main() -> None:
         metrics(cluster, expiry)
         console(cluster)
     defaults()
+    perf()
 
 
 main()

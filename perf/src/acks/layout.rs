@@ -36,16 +36,19 @@ pub fn ask(admin: &mut Admin, topic: &Topic) -> Result<Layout, PerfError> {
     })
 }
 
-/// The shortfall of the cluster now: brokers of `whole`, or replicas of `topic` in sync.
+/// The shortfall of the cluster now: brokers of `whole`, or replicas of `topics` in sync.
 pub fn shortfall(
     admin: &mut Admin,
-    topic: &Topic,
+    topics: &[Topic],
     whole: &Layout,
 ) -> Result<Option<String>, PerfError> {
     let live = admin.cluster()?.brokers.iter().filter(|broker| !broker.fenced).count();
     let all = whole.brokers.len();
-    let counts = view::partitions(admin, &topic.name)?
+    let partitions = topics.iter().map(|topic| view::partitions(admin, &topic.name));
+    let counts = partitions
+        .collect::<Result<Vec<_>, _>>()?
         .into_iter()
+        .flatten()
         .map(|it| (it.replicas.len(), it.isr.len()));
     Ok(match counts.filter(|(all, in_sync)| in_sync < all).min() {
         _ if live < all => Some(format!("only {live} of its {all} brokers")),

@@ -18,11 +18,11 @@ const UNNAMED: &str = "broker";
 #[command(next_help_heading = "A running cluster")]
 pub struct RunningArgs {
     /// Measure the running cluster at these addresses instead; repeat it with names to compare clusters in turns
-    #[arg(short, long, alias = "bootstrap-server", value_name = "[NAME=]HOST:PORT,…", conflicts_with_all = ["against", "nodes", "kill"])]
+    #[arg(short, long, alias = "bootstrap-server", value_name = "[NAME=]HOST:PORT,…", conflicts_with_all = ["against", "nodes"])]
     bootstrap: Vec<String>,
     /// A Kafka client's properties: bootstrap.servers, security.protocol, ssl.*, sasl.*
     /// [default with --bootstrap: $RINGBOLT_COMMAND_CONFIG]
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["against", "nodes", "kill", "cross_check"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["against", "nodes"])]
     command_config: Option<PathBuf>,
     /// That broker's process id, if it runs on this machine, to measure its processor time
     #[arg(long, value_name = "PID", conflicts_with = "hosts")]

@@ -43,7 +43,7 @@ fn examine(
     let network =
         brokers.map(|all| bench.hosts.measure_network(all.into_values().collect(), &topic.name));
     let network = network.transpose()?;
-    system.delete(&mut client, &topic)?;
+    system.delete(&mut client, &[topic])?;
     let metrics = match (system.metrics(), &layout) {
         (own, _) if !own.is_empty() => Ok(Source::Pages(own)),
         (_, Some(layout)) if system.is_running() => Source::find(urls, &bench.hosts, layout)?,

@@ -283,9 +283,9 @@ impl System {
         self.pids.iter().filter_map(|pid| machine::process_memory(*pid, "VmHWM")).max()
     }
 
-    /// Deletes its only topic, and waits for the files to go, so that the next turn does not pay.
-    pub fn delete(&self, client: &mut Client, topic: &Topic) -> Result<(), PerfError> {
-        topic::delete(client, topic)?;
+    /// Deletes its only topics, and waits for the files to go, so that the next turn does not pay.
+    pub fn delete(&self, client: &mut Client, topics: &[Topic]) -> Result<(), PerfError> {
+        topics.iter().try_for_each(|topic| topic::delete(client, topic))?;
         if let Some(device) = self.device().filter(|_| self.deletes_promptly) {
             device.wait_for_deletion();
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::layout;
@@ -15,8 +16,9 @@ use crate::error::{PerfError, during};
 use crate::histogram::Encoded;
 use crate::hosts::Hosts;
 use crate::hosts::messages::Share;
+use crate::load::clock;
 use crate::machine::Noise;
-use crate::produce::{Acks, LoadArgs, Measured, measure};
+use crate::produce::{Acks, LoadArgs, Measured, measure_from};
 use crate::recording::{Point, Recording, StageTime, Turn, WorkerTurn};
 use crate::template::now;
 use crate::topic::{self, Topic};
@@ -79,15 +81,17 @@ impl Bench {
 
     fn take(&self, load: &LoadArgs, plan: &Plan, consume: bool) -> Result<Turn, PerfError> {
         let system = &self.systems[plan.system];
-        let retention = self.retention(load, plan);
-        let (mut client, topic) =
-            self.create_topic(system, &plan.promise, self.partitions(), &retention)?;
+        let (mut client, topics) = self.topics(load, plan)?;
         let consume = consume && topic::is_readable(&client);
         let run = || {
-            let (measured, workers, stages) = self.measure(load, plan, &topic, consume)?;
+            let (measured, workers, stages) = self.measure(load, plan, &topics, consume)?;
             measured.verify_promise()?;
             let produced = measured.stored * measured.batch_bytes as u64;
-            let written_leaders = Some((self.written_leaders(&topic), topic.leader_count()));
+            // A workload's producers write to every leader.
+            let written_leaders = load
+                .traffic
+                .is_none()
+                .then(|| (self.written_leaders(&topics[0]), topics[0].leader_count()));
             let turn =
                 Turn { stages, written_leaders, ..record(system, load, plan, &measured, workers) };
             Ok::<_, PerfError>((turn, produced))
@@ -112,31 +116,30 @@ impl Bench {
                 }
                 let turn = run()?.0;
                 let whole = self.recording.systems[plan.system].layout.as_ref();
-                let degraded = whole.map(|it| layout::shortfall(&mut system.admin(), &topic, it));
+                let degraded = whole.map(|it| layout::shortfall(&mut system.admin(), &topics, it));
                 Turn { degraded: degraded.transpose()?.flatten(), ..turn }
             }
         };
-        system.delete(&mut client, &topic)?;
+        system.delete(&mut client, &topics)?;
         Ok(turn)
     }
 
-    /// Puts the load on a topic, from the load hosts or from here. Without the brokers' processes, their CPU time
+    /// Puts the load on the topics, from the load hosts or from here. Without the brokers' processes, their CPU time
     /// comes from their metrics.
     fn measure(
         &self,
         load: &LoadArgs,
         plan: &Plan,
-        topic: &Topic,
+        topics: &[Topic],
         consumes: bool,
     ) -> Result<(Measured, Vec<WorkerTurn>, Vec<StageTime>), PerfError> {
         let (system, rate, acks) = (&self.systems[plan.system], plan.rate, plan.promise.acks);
         let before = self.scrape(plan.system)?;
         let (mut measured, workers) = if self.hosts.load_count() > 0 {
-            let (bootstrap, topic, load) =
-                (system.address().to_owned(), topic.name.clone(), load.clone());
+            let (bootstrap, load) = (system.address().to_owned(), load.clone());
             self.hosts.measure(&Share {
                 bootstrap,
-                topic,
+                topics: topics.iter().map(|it| it.name.clone()).collect(),
                 worker: (0, 1),
                 load,
                 rate,
@@ -145,7 +148,8 @@ impl Bench {
             })?
         } else {
             let noise = Noise::watch(&self.subjects);
-            let measured = measure(load, topic, rate, acks, consumes, system.pids())?;
+            let measured =
+                measure_from(load, topics, (rate, acks), consumes, system.pids(), || Ok(clock()))?;
             let here = WorkerTurn::new("this machine", &measured, noise.since());
             (measured, vec![here])
         };
@@ -197,11 +201,20 @@ impl Bench {
         if !is_needed {
             return Vec::new();
         }
-        let each = self.budget.retention(self.partitions() as usize * replicas);
+        let each = self.budget.retention(self.partitions() as usize * load.topics() * replicas);
         vec![
             ("segment.bytes", each.segment_bytes.to_string()),
             ("retention.bytes", each.retention_bytes.to_string()),
         ]
+    }
+
+    /// The new topics of a turn, and a connection to their system.
+    fn topics(&self, load: &LoadArgs, plan: &Plan) -> Result<(Client, Vec<Topic>), PerfError> {
+        let (system, retention) = (&self.systems[plan.system], self.retention(load, plan));
+        let create = || self.create_topic(system, &plan.promise, self.partitions(), &retention);
+        let (client, first) = create()?;
+        let others = (1..load.topics()).map(|_| Ok(create()?.1));
+        Ok((client, [Ok(first)].into_iter().chain(others).collect::<Result<_, PerfError>>()?))
     }
 
     /// A new topic that makes a promise on a system, and a connection to it.
@@ -218,7 +231,10 @@ impl Bench {
         more: &[(&str, String)],
     ) -> Result<(Client, Topic), PerfError> {
         let mut client = system.connect()?;
-        let name = format!("perf-{}-{}", promise.name.replace([' ', '='], "-"), now().0);
+        // Several topics may be created in one millisecond.
+        static CREATED: AtomicU64 = AtomicU64::new(0);
+        let number = CREATED.fetch_add(1, Ordering::Relaxed);
+        let name = format!("perf-{}-{}-{number}", promise.name.replace([' ', '='], "-"), now().0);
         let mut settings: Vec<(&str, &str)> = promise.settings();
         settings.extend(more.iter().map(|(name, value)| (*name, value.as_str())));
         let (replicas, in_sync) = (self.replication.0, self.replication.1.map(|it| it.to_string()));
@@ -228,7 +244,7 @@ impl Bench {
         Ok((client, topic))
     }
 
-    /// Puts a short load on a new topic, for the warm-up.
+    /// Puts a load on new topics, for the warm-up.
     pub fn drive(
         &self,
         load: &LoadArgs,
@@ -236,11 +252,11 @@ impl Bench {
         promise: &Promise,
         rate: Rate,
     ) -> Result<Measured, PerfError> {
-        let (mut client, topic) = self.topic(system, promise)?;
         let plan = Plan { system, promise: *promise, point: Point::Max, rate };
+        let (mut client, topics) = self.topics(load, &plan)?;
         let consumes = self.consumes && topic::is_readable(&client);
-        let (measured, ..) = self.measure(load, &plan, &topic, consumes)?;
-        self.systems[system].delete(&mut client, &topic)?;
+        let (measured, ..) = self.measure(load, &plan, &topics, consumes)?;
+        self.systems[system].delete(&mut client, &topics)?;
         Ok(measured)
     }
 }

@@ -32,12 +32,7 @@ pub fn run(
     timeout: Duration,
 ) -> Result<WarmUp, PerfError> {
     let begun = Instant::now();
-    let (pids, layout) = (bench.systems[system].pids(), &bench.recording.systems[system].layout);
-    // A cluster whose processes are out of sight may be Kafka.
-    let is_jvm = match pids {
-        [] => !layout.as_ref().is_some_and(|it| it.is_ringbolt),
-        pids => machine::jit_cpu(pids).is_some(),
-    };
+    let is_jvm = is_jvm(bench, system);
     let seconds = Duration::from_millis(if is_jvm { 1_000 } else { 250 });
     let load = LoadArgs { seconds, warm_up: seconds / 5, ..bench.load.clone() };
     let peak = |promise: &Promise| {
@@ -45,9 +40,7 @@ pub fn run(
         let requests = bench.drive(&short, system, promise, Rate::Max)?.rate();
         Ok::<f64, PerfError>(requests * load.batch as f64)
     };
-    // Without flushes a step depends least on the device.
-    let reference = bench.promises.iter().min_by_key(|it| (it.acks == Acks::None, it.flushed()));
-    let reference = reference.expect("there is a promise");
+    let reference = reference(bench);
     let others = bench.promises.iter().filter(|promise| promise.name != reference.name);
     others.clone().try_for_each(|promise| peak(promise).map(drop))?;
     let mut others = others.cycle();
@@ -65,18 +58,61 @@ pub fn run(
         }
         // However low the rate, a step needs a few requests.
         let rate = rate.min(fastest / 2.0).max(20.0 * load.batch as f64);
-        let outcome = bench.drive(&load, system, reference, Rate::PerSecond(rate))?.outcome;
-        let micros = match outcome.cost.cpu {
-            Some(cpu) => cpu.as_secs_f64() * 1e6 / outcome.done.max(1) as f64,
-            None => outcome.timings.service.percentile(50.0) as f64 / 1e3,
-        };
-        steps.push(WarmUpStep { micros, jit_share: outcome.cost.jit_share() });
+        steps.push(step(bench, &load, system, Rate::PerSecond(rate))?);
     }
     Ok(WarmUp {
         seconds: begun.elapsed().as_secs_f64(),
         settled: has_settled(&steps, is_jvm),
         steps,
     })
+}
+
+/// Loads `system` at `rate` for the `time` that a workload asks for, in as many steps as tell whether a JVM has settled.
+pub fn run_for(
+    bench: &Bench,
+    system: usize,
+    rate: Rate,
+    time: Duration,
+) -> Result<WarmUp, PerfError> {
+    let count = 2 * JVM_WINDOW;
+    let load =
+        LoadArgs { seconds: time / count as u32, warm_up: Duration::ZERO, ..bench.load.clone() };
+    let steps =
+        (0..if time.is_zero() { 0 } else { count }).map(|_| step(bench, &load, system, rate));
+    let steps = steps.collect::<Result<Vec<_>, _>>()?;
+    Ok(WarmUp {
+        seconds: time.as_secs_f64(),
+        settled: has_settled(&steps, is_jvm(bench, system)),
+        steps,
+    })
+}
+
+fn is_jvm(bench: &Bench, system: usize) -> bool {
+    match bench.systems[system].pids() {
+        // A cluster whose processes are out of sight may be Kafka.
+        [] => !bench.recording.systems[system].layout.as_ref().is_some_and(|it| it.is_ringbolt),
+        pids => machine::jit_cpu(pids).is_some(),
+    }
+}
+
+/// The promise of the steps. Without flushes a step depends least on the device.
+fn reference(bench: &Bench) -> &Promise {
+    let weakest = bench.promises.iter().min_by_key(|it| (it.acks == Acks::None, it.flushed()));
+    weakest.expect("there is a promise")
+}
+
+fn step(
+    bench: &Bench,
+    load: &LoadArgs,
+    system: usize,
+    rate: Rate,
+) -> Result<WarmUpStep, PerfError> {
+    let outcome = bench.drive(load, system, reference(bench), rate)?.outcome;
+    let micros = match outcome.cost.cpu {
+        Some(cpu) => cpu.as_secs_f64() * 1e6 / outcome.done.max(1) as f64,
+        None => outcome.timings.service.percentile(50.0) as f64 / 1e3,
+    };
+    Ok(WarmUpStep { micros, jit_share: outcome.cost.jit_share() })
 }
 
 fn has_settled(steps: &[WarmUpStep], is_jvm: bool) -> bool {

@@ -91,6 +91,7 @@ fn load(args: &Args, topic: &Topic) -> Result<Timings, PerfError> {
         arrivals: Arrivals::Uniform,
         seed: 1,
         read_committed: false,
+        traffic: None,
     };
     let measured = measure(&load, topic, Rate::PerSecond(args.rate), Acks::All, false, &[])?;
     measured.verify()?;

@@ -84,6 +84,7 @@ fn measure_one(
         arrivals: Arrivals::Uniform,
         seed: 1,
         read_committed: false,
+        traffic: None,
     };
     let cpu = |id: i32| {
         let pid = nodes.pid(id).ok_or_else(|| PerfError::Broker(format!("{id} has ended")))?;

@@ -86,6 +86,7 @@ fn load(args: &Args, side: &Side) -> Result<Timings, PerfError> {
         arrivals: Arrivals::Uniform,
         seed: 1,
         read_committed: false,
+        traffic: None,
     };
     let measured = measure(&load, &side.topic, Rate::PerSecond(args.rate), Acks::All, false, &[])?;
     measured.verify()?;

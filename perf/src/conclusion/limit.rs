@@ -40,7 +40,11 @@ impl Resource {
 pub fn all(run: &Recording, cells: &[Cell<'_>]) -> String {
     let sentences =
         Vec::from_iter(run.systems.iter().flat_map(|system| of_system(run, cells, system)));
-    if sentences.is_empty() { "The peak was not measured.".into() } else { sentences.join(" ") }
+    if sentences.is_empty() {
+        "The peak was not measured, so its limit is unknown. A workload measures it with producerRate: 0, or with --p99.".into()
+    } else {
+        sentences.join(" ")
+    }
 }
 
 fn of_system(run: &Recording, cells: &[Cell<'_>], system: &SystemFacts) -> Vec<String> {

@@ -205,8 +205,14 @@ fn turn(
         .map(|_| steady::lane(group, member, &turns))
         .collect::<Result<_, _>>()?;
     let pace = Pace::Open { per_second: STEADY_RATE, arrivals: Arrivals::Poisson, seed: 1 };
-    let run =
-        Run { pace, warm_up: WARM_UP, time: TURN, answered: true, pids: target.pids().to_vec() };
+    let run = Run {
+        pace,
+        warm_up: WARM_UP,
+        time: TURN,
+        answered: true,
+        catch_up_max: None,
+        pids: target.pids().to_vec(),
+    };
     thread::scope(|scope| {
         let crowd = scope.spawn(|| {
             machine::step_back();

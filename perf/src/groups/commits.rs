@@ -129,7 +129,7 @@ fn commit(
     });
     let lanes = lanes.collect::<Result<_, _>>()?;
     let (time, pids) = (args.seconds, target.pids().to_vec());
-    let run = Run { pace, warm_up: WARM_UP, time, answered: true, pids };
+    let run = Run { pace, warm_up: WARM_UP, time, answered: true, catch_up_max: None, pids };
     let outcome = load::run(&run, load::clock(), lanes)?;
     routed.into_iter().try_for_each(|(_, member)| member.leave())?;
     Ok(outcome)

@@ -18,7 +18,7 @@ pub const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Both sides must have the same: the release, and a number that rises with each change of these messages.
 pub fn version() -> String {
-    format!("{}/1", env!("CARGO_PKG_VERSION"))
+    format!("{}/2", env!("CARGO_PKG_VERSION"))
 }
 
 /// A line to a worker. Each gets one reply.
@@ -50,8 +50,8 @@ pub enum Order {
 pub struct Share {
     /// A broker of the cluster.
     pub bootstrap: String,
-    /// The topic, which has the partitions of all workers.
-    pub topic: String,
+    /// The topics, which have the partitions of all workers.
+    pub topics: Vec<String>,
     /// The worker's number, and how many there are.
     pub worker: (usize, usize),
     /// Its load.

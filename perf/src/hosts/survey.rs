@@ -131,7 +131,14 @@ pub(super) fn network(route: &Route) -> Result<Path, PerfError> {
         return Err(PerfError::Usage("no broker is on another machine".into()));
     }
     let (pace, warm_up) = (Pace::Max { in_flight: 4 }, NETWORK_TIME / 4);
-    let run = Run { pace, warm_up, time: NETWORK_TIME, answered: true, pids: Vec::new() };
+    let run = Run {
+        pace,
+        warm_up,
+        time: NETWORK_TIME,
+        answered: true,
+        catch_up_max: None,
+        pids: Vec::new(),
+    };
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let outcome = load::run_on(cores, &run, load::clock(), lanes)?;
     let bytes = outcome.done as f64 * batch.len() as f64;

@@ -63,8 +63,11 @@ fn carry_out(order: Order, orders: &Receiver<Order>) -> Result<Reply, PerfError>
 
 fn take_turn(share: &Share, orders: &Receiver<Order>) -> Result<Reply, PerfError> {
     let ((number, count), each) = (share.worker, share.load.partitions as usize);
-    let topic = topic::wait(&mut connect(&share.bootstrap)?, &share.topic, each * count)?;
-    let topic = topic.part(each * number..each * (number + 1));
+    let mut client = connect(&share.bootstrap)?;
+    let part = |name: &String| {
+        Ok(topic::wait(&mut client, name, each * count)?.part(each * number..each * (number + 1)))
+    };
+    let topics = share.topics.iter().map(part).collect::<Result<Vec<_>, PerfError>>()?;
     let mut noise = None;
     let start = || {
         reply(&Reply::Done);
@@ -76,6 +79,6 @@ fn take_turn(share: &Share, orders: &Receiver<Order>) -> Result<Reply, PerfError
         Ok(clock)
     };
     let measured =
-        measure_from(&share.load, &topic, (share.rate, share.acks), share.consumes, &[], start)?;
+        measure_from(&share.load, &topics, (share.rate, share.acks), share.consumes, &[], start)?;
     Ok(Reply::Measured(Box::new(measured), noise.expect("it has started").since()))
 }

@@ -66,7 +66,7 @@ fn copies(watch: &mut Stopwatch, round: Round) -> Result<(), PerfError> {
         },
     )?;
     let mut client = watch.system.connect()?;
-    watch.system.delete(&mut client, &behind)?;
+    watch.system.delete(&mut client, &[behind])?;
     let moved = create(&watch.system, &name("moved"), &vec![vec![1, 2]; COPIED_PARTITIONS])?;
     fill(&moved, round.bytes)?;
     watch.time_beside(&witness, format!("replicas of {size} are reassigned"), |system| {
@@ -74,7 +74,7 @@ fn copies(watch: &mut Stopwatch, round: Round) -> Result<(), PerfError> {
         await_all(system, &moved, |_, one| one.isr.len() == 2 && one.isr.contains(&3))
     })?;
     topic::delete(&mut client, &witness)?;
-    watch.system.delete(&mut client, &moved)
+    watch.system.delete(&mut client, &[moved])
 }
 
 /// Many partitions change their leaders.
@@ -110,5 +110,5 @@ fn partitions(watch: &mut Stopwatch, round: Round) -> Result<(), PerfError> {
     })?;
     let mut client = watch.system.connect()?;
     topic::delete(&mut client, &witness)?;
-    watch.system.delete(&mut client, &wide)
+    watch.system.delete(&mut client, &[wide])
 }

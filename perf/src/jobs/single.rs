@@ -34,7 +34,7 @@ fn partitions(watch: &mut Stopwatch, round: Round) -> Result<(), PerfError> {
     })?;
     watch.time("read each".into(), |_| read_all(&topic, &vec![0; round.count]))?;
     watch.time("DeleteRecords in each".into(), |_| delete_before(&mut client, &topic, 1))?;
-    watch.system.delete(&mut client, &topic)
+    watch.system.delete(&mut client, &[topic])
 }
 
 fn expect_all(offsets: &[i64], expected: i64) -> Result<(), PerfError> {
@@ -105,7 +105,7 @@ fn unbatched_records(watch: &mut Stopwatch, round: Round) -> Result<(), PerfErro
     let topic = topic::create(&mut client, &format!("unbatched-{}", round.number), 1, &[])?;
     let job = format!("{} records, one at a time", units::count(round.count as f64));
     watch.time(job, |_| write_in_turn(&topic, &marked_batch(1, 100, 1), round.count))?;
-    watch.system.delete(&mut client, &topic)
+    watch.system.delete(&mut client, &[topic])
 }
 
 fn large_records(watch: &mut Stopwatch, round: Round) -> Result<(), PerfError> {
@@ -119,5 +119,5 @@ fn large_records(watch: &mut Stopwatch, round: Round) -> Result<(), PerfError> {
     if read.len() != count {
         return Err(PerfError::Wrong(format!("{} of {count} records were read", read.len())));
     }
-    watch.system.delete(&mut client, &topic)
+    watch.system.delete(&mut client, &[topic])
 }

@@ -35,6 +35,8 @@ pub(super) struct Connection {
     clock: Clock,
     window: Window,
     answered: bool,
+    /// No request is begun after this time.
+    deadline: u64,
     /// `None` in a closed loop.
     schedule: Option<Schedule>,
     /// When the next request is due. A closed loop has 0 here until its time is up.
@@ -64,6 +66,9 @@ impl Connection {
             clock,
             window: Window::of(run),
             answered: run.answered,
+            deadline: run
+                .catch_up_max
+                .map_or(u64::MAX, |it| Window::of(run).to + it.as_nanos() as u64),
             due: schedule.as_mut().and_then(Schedule::next).unwrap_or(0),
             schedule,
             sequence: 0,
@@ -115,6 +120,10 @@ impl Connection {
                 break;
             }
             let begun = self.clock.now();
+            if begun > self.deadline && self.schedule.is_some() {
+                (self.due, part.is_cut_short) = (self.window.to, true);
+                break;
+            }
             let due = match self.schedule.as_mut().and_then(Schedule::next) {
                 Some(next) => std::mem::replace(&mut self.due, next),
                 None if begun < self.window.to => begun,

@@ -50,6 +50,7 @@ fn echo(bytes: usize, answers: usize) -> Result<Outcome, PerfError> {
         warm_up: Duration::from_millis(2),
         time: Duration::from_millis(10),
         answered: true,
+        catch_up_max: None,
         pids: Vec::new(),
     };
     run_on(1, &plan, clock(), (0..2).map(lane).collect())

@@ -103,6 +103,7 @@ pub fn load(args: &Args) -> LoadArgs {
         arrivals: Arrivals::Poisson,
         seed: 1,
         read_committed: false,
+        traffic: None,
     }
 }
 

@@ -47,6 +47,7 @@ pub fn cpu(args: &Args, minio: &Minio, report: &Report) -> Result<(), PerfError>
         arrivals: Arrivals::Uniform,
         seed: 1,
         read_committed: false,
+        traffic: None,
     };
     let per_gigabyte = |name: String, is_tiered: bool| -> Result<[f64; 2], PerfError> {
         let topic = &view::create(nodes, &name, &vec![vec![SUBJECT]; PARTITIONS])?;

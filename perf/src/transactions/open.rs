@@ -58,6 +58,7 @@ pub fn run(
         arrivals: Arrivals::Uniform,
         seed: 1,
         read_committed: true,
+        traffic: None,
     };
     let measured =
         measure(&load, &others, Rate::PerSecond(rate(promise)), Acks::All, true, system.pids())?;
