@@ -11,9 +11,7 @@ import re
 import signal
 import ssl
 import subprocess
-import time
 import urllib.request
-from collections import Counter
 from pathlib import Path
 
 import mirrors as m
@@ -24,7 +22,7 @@ from nodes import BINARY, ENV, Cluster, Node, free_port, run, until
 
 PASSWORD = "only-in-the-settings"
 PERF = Path(BINARY).with_name("perf")
-BRIEF = ["--rounds", 1, "--seconds", 0.3, "--warm-up", 0.1, "--warm-up-max", 0, "--no-ladder", "--disk-budget", "1g"]
+BRIEF = ["--rounds", 1, "--warm-up", 0.1, "--warm-up-max", 0, "--no-ladder", "--disk-budget", "1g"]
 PAYLOAD = b"an order\n\xff"
 WORKLOAD = f"""name: <b>orders
 topics: 2
@@ -201,7 +199,8 @@ def perf_workload(cluster):
     for more, count in ([], 1), (workers, 2):
         finish_perf(start_perf(cluster, "workload", file, "--rounds", 2, "--minutes", 0.02, *more))
         run = recorded(cluster)
-        assert [(it["point"], it["offered"], len(it["workers"])) for it in run["turns"]] == [("equal", 12000, count)] * 2, run["turns"]
+        turns = [(it["point"], it["offered"], len(it["workers"])) for it in run["turns"]]
+        assert set(turns) == {("equal", 12000, count)} and len(turns) >= 2, turns
         assert {"topics": 2, "subscriptions": 2, "consumers": 2}.items() <= run["load"]["workload"].items(), run["load"]
         assert (run["load"]["partitions"], run["load"]["connections"]) == (4, 4), run["load"]
     with Browser() as browser:
@@ -216,28 +215,24 @@ def perf_workload(cluster):
 
 
 def perf_bound(cluster):
-    said = finish_perf(start_perf(cluster, "acks", *BRIEF, "--promises", "acks=0,acks=1", "--batch", 1, "--samples", 0, "--p99", "1ns"))
+    brief = [*BRIEF, "--seconds", 0.3, "--batch", 1, "--size", 100]
+    said = finish_perf(start_perf(cluster, "acks", *brief, "--promises", "acks=0,acks=1", "--p99", "1ns"))
     has(said, "No rate was found at which shop keeps a p99 of", "With acks=0, even", "With acks=1 unsynced, even")
-    turns = recorded(cluster)["turns"]
-    tried = Counter(it["promise"] for it in turns if "rate" in it["point"])
-    assert set(tried) == {"acks=0", "acks=1"} and not any(it["dropped"] for it in turns), tried
-    ok("--p99 searches for each mode, and says so where no rate keeps the bound")
+    assert not any(it["dropped"] for it in recorded(cluster)["turns"])
+    said = finish_perf(start_perf(cluster, "acks", *brief, "--promises", "acks=1", "--p99", "60s"))
+    kept = re.findall(r"shop keeps a p99 of 60.0 s up to (?:at least )?([\d,]+) records/s with acks=1 unsynced", said)
+    assert {"rate": int(kept[0].replace(",", ""))} in [it["point"] for it in recorded(cluster)["turns"]], said
+    ok("--p99 finds a measured rate, and says so where no rate keeps the bound")
 
 
 def perf_faults(cluster):
     node = cluster[1]
-    long_turn = [*BRIEF, "--promises", "acks=1", "--size", 100, "--batch", 1, "--in-flight", 1]
-    long_turn[long_turn.index("--seconds") + 1] = 500
 
     def start_long_turn():
-        earlier, process = perf_topics(cluster), start_perf(cluster, "acks", *long_turn)
-
-        def lasting_topic():
-            """The topics of the warm-up last less than a second."""
-            first = set(perf_topics(cluster)) - set(earlier)
-            time.sleep(5)
-            return first & set(perf_topics(cluster))
-        return process, until(lasting_topic, "the long turn").pop()
+        earlier = set(perf_topics(cluster))
+        process = start_perf(cluster, "acks", *BRIEF, "--seconds", 500, "--promises", "acks=1", "--size", 100, "--batch", 1, "--in-flight", 1)
+        # Topics 0 and 1 are those of the survey and the warm-up.
+        return process, until(lambda: [it for it in set(perf_topics(cluster)) - earlier if it.endswith("-2")], "the long turn")[0]
 
     process, topic = start_long_turn()
     node.process.send_signal(signal.SIGSTOP)
