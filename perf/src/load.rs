@@ -251,6 +251,9 @@ pub fn run_on(
     let count = lanes.len();
     let mut shares: Vec<Vec<Connection>> = (0..threads.min(count)).map(|_| Vec::new()).collect();
     for (number, lane) in lanes.into_iter().enumerate() {
+        if !run.answered {
+            lane.channel.limit_unsent().map_err(|error| failed_at(&lane.broker)(error.into()))?;
+        }
         shares[number % threads].push(Connection::new(lane, number, count, run, clock));
     }
     let (parts, costs) = thread::scope(|scope| {

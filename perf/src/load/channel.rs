@@ -6,9 +6,13 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use client::ClientError;
 use security::rustls::Connection;
+use socket2::SockRef;
 
 /// The most ciphertext that one system call receives. rustls would take 4 KiB.
 const CIPHERTEXT_BYTES: usize = 64 << 10;
+/// Without responses, only the socket's buffer bounds the backlog. By default it takes megabytes, which a starved broker
+/// reads for minutes, and it reports room only when a third of them are gone.
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// A connection of the load generator. Each call returns the plain bytes that it has moved: 0 if it would block.
 pub struct Channel {
@@ -23,6 +27,11 @@ impl Channel {
         socket.set_nonblocking(true)?;
         let capacity = if tls.is_some() { CIPHERTEXT_BYTES } else { 0 };
         Ok(Channel { socket: BufReader::with_capacity(capacity, socket), tls })
+    }
+
+    /// Lets the kernel hold only [`UNSENT_BYTES_MAX`] that it has not sent yet.
+    pub fn limit_unsent(&self) -> io::Result<()> {
+        SockRef::from(self.socket.get_ref()).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
     }
 
     /// The descriptor to poll.

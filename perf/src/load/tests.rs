@@ -71,3 +71,30 @@ fn a_closed_connection_ends_the_run() {
     let error = echo(100, 5).expect_err("an answer is missing");
     assert_eq!(error.to_string(), "broker echo:1: the broker closed the connection");
 }
+
+#[test]
+fn a_broker_that_reads_nothing_gets_a_small_backlog_of_unanswered_requests() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    socket2::SockRef::from(&listener).set_recv_buffer_size(16 << 10).expect("a socket");
+    let socket = TcpStream::connect(listener.local_addr().expect("bound")).expect("it accepts");
+    let mut channel = Channel::new(socket, None).expect("a connection");
+    channel.limit_unsent().expect("a TCP socket");
+    let written = std::iter::repeat_with(|| channel.write(&[0; 1024]).expect("it is open"));
+    let backlog: usize = written.take_while(|bytes| *bytes > 0).sum();
+    assert!((64 << 10..256 << 10).contains(&backlog), "{backlog}");
+}
+
+#[test]
+fn only_acks_0_may_leave_requests_unstored() {
+    use crate::produce::{Acks, Measured};
+
+    let outcome = echo(12, 6).expect("all are answered");
+    let measured = |acks, stored| {
+        let (outcome, stored_in) = (outcome.clone(), Duration::ZERO);
+        Measured { acks, outcome, delivered: None, stored, stored_in, batch_bytes: 12 }
+    };
+    assert!(measured(Acks::None, 9).verify_promise().is_ok());
+    assert_eq!(measured(Acks::None, 9).dropped(), 3);
+    assert!(measured(Acks::None, 13).verify_promise().is_err(), "one is there twice");
+    assert!(measured(Acks::Leader, 9).verify_promise().is_err());
+}
