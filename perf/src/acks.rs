@@ -32,6 +32,7 @@ use turns::{Bench, Plan};
 
 mod batches;
 pub mod bulk;
+mod composition;
 mod files;
 pub mod kafka;
 pub mod key_store;

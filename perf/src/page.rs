@@ -17,6 +17,7 @@ use crate::warnings::{
 use chart::{Axis, Chart, Line};
 
 pub mod chart;
+mod composition;
 mod histograms;
 #[cfg(test)]
 mod tests;
@@ -85,6 +86,7 @@ pub fn render(run: &Recording) -> Result<String, PerfError> {
                         percentile_curves(run, &cells),
                         "the fixed rate had too few requests for a curve",
                     ))
+                    (composition::section(run, &cells))
                     (costs(run, &cells, &reasons(CPU)))
                     @for sweep in &run.sweeps { (throughput(run, sweep)?) }
                     (missing(BATCHES, &reasons(BATCHES)))

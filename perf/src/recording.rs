@@ -1,6 +1,7 @@
 //! `run.json`: everything that one run of `perf acks` measured, for people, scripts and
 //! `perf compare`. All reports are computed from it, so an old run can be shown again.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
 use std::path::Path;
@@ -280,6 +281,33 @@ pub struct StageTime {
     pub p99_micros: Option<f64>,
 }
 
+/// The Produce requests whose time inside the broker lies in one range.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RangeTime {
+    /// The end of the range, in µs.
+    pub below_micros: u64,
+    /// The number of requests.
+    pub requests: u64,
+    /// Their time in sum, by the causes of `ringbolt top slow`.
+    pub micros: BTreeMap<String, u64>,
+}
+
+impl RangeTime {
+    /// Adds up the ranges with the same end.
+    pub fn sum(ranges: impl Iterator<Item = RangeTime>) -> BTreeMap<u64, RangeTime> {
+        let mut all = BTreeMap::new();
+        for RangeTime { below_micros, requests, micros } in ranges {
+            let sum =
+                all.entry(below_micros).or_insert(RangeTime { below_micros, ..Default::default() });
+            sum.requests += requests;
+            for (cause, micros) in micros {
+                *sum.micros.entry(cause).or_default() += micros;
+            }
+        }
+        all
+    }
+}
+
 /// One measurement of one system.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Turn {
@@ -304,6 +332,9 @@ pub struct Turn {
     /// Time per stage inside the broker, if it reports that.
     #[serde(default)]
     pub stages: Vec<StageTime>,
+    /// The causes of the latencies at the fixed rate, if the brokers tell them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub composition: Vec<RangeTime>,
     /// From due (at the maximum: sent) to acknowledged.
     pub acknowledged: Option<Encoded>,
     /// From due to consumed.

@@ -257,7 +257,8 @@ impl Snapshot {
     /// The percentage of [`Metrics::late_followers`] for the [`LATE_FOLLOWERS_MAX`] latest followers.
     pub(super) fn late_followers(&self) -> Vec<(BrokerId, u8)> {
         let known = self.surveys.iter().flat_map(|it| &it.follower_lag).map(|(id, _)| (*id, 0));
-        let mut all = Vec::from_iter(BTreeMap::from_iter(known.chain(self.metrics.late_followers())));
+        let mut all =
+            Vec::from_iter(BTreeMap::from_iter(known.chain(self.metrics.late_followers())));
         all.sort_by_key(|(_, percent)| std::cmp::Reverse(*percent));
         all.truncate(LATE_FOLLOWERS_MAX);
         all

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::layout;
 use super::metrics::Source;
 use super::promise::Promise;
 use super::stages::Scrape;
 use super::system::System;
+use super::{composition, layout};
 use crate::connection::Client;
 use crate::device::budget::Budget;
 use crate::error::{PerfError, during};
@@ -84,7 +84,14 @@ impl Bench {
         let (mut client, topics) = self.topics(load, plan)?;
         let consume = consume && topic::is_readable(&client);
         let run = || {
-            let (measured, workers, stages) = self.measure(load, plan, &topics, consume)?;
+            let measure = |begin: &dyn Fn()| self.measure(load, plan, &topics, consume, begin);
+            let (measured, composition) = match (plan.point, plan.promise.acks) {
+                (Point::Equal, acks) if acks != Acks::None => {
+                    composition::during(system.admin(), (acks, load.warm_up), measure)
+                }
+                _ => (measure(&|| ()), Vec::new()),
+            };
+            let (measured, workers, stages) = measured?;
             measured.verify_promise()?;
             let produced = measured.stored * measured.batch_bytes as u64;
             // A workload's producers write to every leader.
@@ -92,8 +99,12 @@ impl Bench {
                 .traffic
                 .is_none()
                 .then(|| (self.written_leaders(&topics[0]), topics[0].leader_count()));
-            let turn =
-                Turn { stages, written_leaders, ..record(system, load, plan, &measured, workers) };
+            let turn = Turn {
+                stages,
+                composition,
+                written_leaders,
+                ..record(system, load, plan, &measured, workers)
+            };
             Ok::<_, PerfError>((turn, produced))
         };
         let turn = match system.device() {
@@ -132,11 +143,13 @@ impl Bench {
         plan: &Plan,
         topics: &[Topic],
         consumes: bool,
+        on_begin: &dyn Fn(),
     ) -> Result<(Measured, Vec<WorkerTurn>, Vec<StageTime>), PerfError> {
         let (system, rate, acks) = (&self.systems[plan.system], plan.rate, plan.promise.acks);
         let before = self.scrape(plan.system)?;
         let (mut measured, workers) = if self.hosts.load_count() > 0 {
             let (bootstrap, load) = (system.address().to_owned(), load.clone());
+            on_begin();
             self.hosts.measure(&Share {
                 bootstrap,
                 topics: topics.iter().map(|it| it.name.clone()).collect(),
@@ -148,8 +161,12 @@ impl Bench {
             })?
         } else {
             let noise = Noise::watch(&self.subjects);
+            let start = || {
+                on_begin();
+                Ok(clock())
+            };
             let measured =
-                measure_from(load, topics, (rate, acks), consumes, system.pids(), || Ok(clock()))?;
+                measure_from(load, topics, (rate, acks), consumes, system.pids(), start)?;
             let here = WorkerTurn::new("this machine", &measured, noise.since());
             (measured, vec![here])
         };
@@ -255,7 +272,7 @@ impl Bench {
         let plan = Plan { system, promise: *promise, point: Point::Max, rate };
         let (mut client, topics) = self.topics(load, &plan)?;
         let consumes = self.consumes && topic::is_readable(&client);
-        let (measured, ..) = self.measure(load, &plan, &topics, consumes)?;
+        let (measured, ..) = self.measure(load, &plan, &topics, consumes, &|| ())?;
         self.systems[system].delete(&mut client, &topics)?;
         Ok(measured)
     }
@@ -287,6 +304,7 @@ fn record(
         client_micros: micros(outcome.client),
         broker_calls: outcome.cost.calls.map(|calls| calls as f64 / requests),
         stages: Vec::new(),
+        composition: Vec::new(),
         acknowledged: (plan.promise.acks != Acks::None).then(|| Encoded::new(answers)),
         consumed: measured.delivered.as_ref().map(|d| Encoded::new(&d.latencies)),
         seconds: outcome.seconds.all(),

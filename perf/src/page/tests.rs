@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::recording::samples::{fixed, run};
-use crate::recording::{Kind, Turn};
+use crate::recording::{Kind, RangeTime, Turn};
 
 fn behind(turn: Turn) -> Turn {
     Turn { achieved: turn.achieved / 2.0, ..turn }
@@ -50,4 +50,27 @@ fn the_report_opens_with_its_conclusion_in_which_names_stay_text() {
     let page = render(&run([fixed("<b>a", "acks=1", 1.0, 2.0)])).unwrap();
     let opening = r#"<main><section class="conclusion"><h2>Conclusion</h2><dl><dt>Cost</dt><dd>On &lt;b&gt;a, "#;
     assert!(page.contains(opening) && !page.contains("<b>"), "{page}");
+}
+
+#[test]
+fn the_median_and_the_p99_each_have_the_causes_of_their_own_requests() {
+    let range = |below_micros, requests: u64, each: [(&str, u64); 2]| {
+        let micros = each.map(|(cause, micros)| (cause.to_owned(), micros * requests)).into();
+        RangeTime { below_micros, requests, micros }
+    };
+    let composition = vec![
+        range(768, 950, [("disk", 600), ("quota", 100)]),
+        range(458_752, 50, [("disk", 2_000), ("follower", 440_000)]),
+    ];
+    let silent = fixed("a", "acks=all", 1.0, 400.0);
+    let text = |turn| {
+        let run = run([turn]);
+        composition::section(&run, &cells(&run).unwrap()).into_string()
+    };
+    let told = text(Turn { composition, ..silent.clone() });
+    let (median, p99) = told.split_once("<h3>p99").unwrap();
+    assert!(median.contains("· disk 600 µs, outside the broker 30"), "{median}");
+    assert!(median.contains(r#"title="other waits 100 µs""#), "{median}");
+    assert!(p99.contains("· follower 398 ms</p>") && !p99.contains("outside"), "{p99}");
+    assert_eq!(text(silent), "");
 }

@@ -78,7 +78,9 @@ pub(super) const HEALING: &[Metric] = &[
         name: "ringbolt_follower_late_ratio",
         labels: &["follower"],
         help: "That part for an in-sync follower that keeps this broker's records uncommitted; the 64 latest followers.",
-        read: |node, out| out.each(node.late_followers().into_iter().map(|(id, it)| (id, ratio(it)))),
+        read: |node, out| {
+            out.each(node.late_followers().into_iter().map(|(id, it)| (id, ratio(it))))
+        },
         panels: &[Graph("Followers, time late", "percentunit", "max by (follower) (@{})")],
         alerts: &[Alert {
             name: "FollowerSlow",
