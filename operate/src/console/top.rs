@@ -23,7 +23,7 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
     omitted.extend(slowest.iter().flat_map(omissions));
     omitted.sort();
     omitted.dedup();
-    let span = duration(Duration::from_millis(busiest.figures.span_ms));
+    let span = format!("last {}", duration(Duration::from_millis(busiest.figures.span_ms)));
     let clients = busiest.figures.clients.iter().map(|it| (client_row(it), None));
     let partitions =
         busiest.figures.partitions.iter().map(|it| (partition_row(it), Some(&it.id.topic)));
@@ -34,26 +34,29 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
             @if let Some(slowest) = &slowest {
                 @let requests = slowest.figures.requests.iter();
                 @let requests = requests.map(|it| (request_row(it), it.partition.as_ref().map(|id| &id.topic)));
-                h2 { "Busiest clients " small { "of the last " (span) } }
-                (table(CLIENT_HEADS, clients.collect()))
-                h2 { "Slowest requests " small { "of 1 ms or more in the last " (duration(SLOWEST_KEPT)) } }
-                (table(REQUEST_HEADS, requests.collect()))
+                @let kept = format!("of 1 ms or more in the last {}", duration(SLOWEST_KEPT));
+                (section("Busiest clients", &span, CLIENT_HEADS, clients.collect()))
+                (section("Slowest requests", &kept, REQUEST_HEADS, requests.collect()))
             }
-            h2 { "Busiest partitions " small { "of the last " (span) } }
-            (table(PARTITION_HEADS, partitions.collect()))
+            (section("Busiest partitions", &span, PARTITION_HEADS, partitions.collect()))
         }
     };
     Ok(Page { title: "Top".into(), body })
 }
 
 /// Each row comes with the topic to which its partition links.
-fn table<const N: usize>(heads: [&str; N], rows: Vec<([String; N], Option<&String>)>) -> Markup {
+fn section<const N: usize>(
+    title: &str,
+    span: &str,
+    heads: [&str; N],
+    rows: Vec<([String; N], Option<&String>)>,
+) -> Markup {
     let columns =
         heads.map(|it| it.strip_prefix('>').map_or(it.into(), |name| format!("{name}.n")));
     let cells = html! {
         @for (cells, topic) in &rows {
             tr { @for (head, cell) in heads.iter().zip(cells) {
-                td.n[head.starts_with('>')] {
+                td.n[head.starts_with('>')].wrap[["Client", "User", "Spent on"].contains(head)] {
                     @match topic.filter(|_| *head == "Partition") {
                         Some(topic) => a href=(view::url("/topics/partitions", &[("name", topic)])) { (cell) },
                         None => (cell),
@@ -63,7 +66,10 @@ fn table<const N: usize>(heads: [&str; N], rows: Vec<([String; N], Option<&Strin
         }
     };
     html! {
-        (view::table(&columns.each_ref().map(String::as_str), cells))
-        @if rows.is_empty() { .foot { "There are none." } }
+        section {
+            h2 { (title) small { (span) } }
+            (view::table(&columns.each_ref().map(String::as_str), cells))
+            @if rows.is_empty() { .foot { "There are none." } }
+        }
     }
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`ringbolt top` names the busy clients, and `top slow` the cause of each injected delay.
 
-    RINGBOLT=target/debug/ringbolt [SCREENSHOTS=DIR] python scripts/operate/top.py [TRIAL…]
+    RINGBOLT=target/debug/ringbolt [SCREENSHOTS=DIR] python scripts/operate/top_test.py [TRIAL…]
 
 Needs: scripts/clients/install python chromium, and that set's Python. `disk` needs root and a mount namespace of its own.
 `calm` takes ten minutes. It runs only if it is named, as do `disk` and `million`.
@@ -143,19 +143,20 @@ def gauge(node, name):
 def trial_busiest():
     with Cluster(3) as cluster, Browser() as tab:
         led, brokers = create(cluster), cluster.bootstrap
-        with (producing(brokers, "bulk-import", "orders", led[2], 20_000), producing(brokers, HOSTILE, "orders", led[3]),
+        with (producing(brokers, "bulk-import", "orders", led[2], 200_000), producing(brokers, HOSTILE, "orders", led[3]),
               consuming(brokers, "billing", "orders", led[2]), consuming(brokers, "patient", "orders", led[1])):
             def rows():
                 top = cluster.json("top")
                 clients = {it["client_id"]: it for it in top["clients"]}
                 assert {"billing", HOSTILE} <= clients.keys() and set(list(clients)[:2]) == {"bulk-import", "billing"}
+                assert len(top["partitions"]) == 2
                 return clients, top["partitions"]
             clients, partitions = until(rows, "all clients")
             bulk = clients["bulk-import"]
             assert (bulk["user"], bulk["address"], bulk["throttled_ms"]) == ("ANONYMOUS", "127.0.0.1", 0), bulk
-            assert bulk["software"].startswith("confluent-kafka-python ") and 20_000 < bulk["batch_bytes"] < 20_500, bulk
+            assert bulk["software"].startswith("confluent-kafka-python ") and 200_000 < bulk["batch_bytes"] < 200_500, bulk
             assert [(it["topic"], it["partition"], it["brokers"]) for it in partitions] == [("orders", led[id], [id]) for id in (2, 3)]
-            assert 20_000 < partitions[0]["bytes_in"] / partitions[0]["records_in"] < 20_500, partitions
+            assert 200_000 < partitions[0]["bytes_in"] / partitions[0]["records_in"] < 200_500, partitions
             text = cluster.run("top", "--once")
             print(text)
             assert "bulk-import" in text and "<img src=x" in text and "\x1b" not in text
