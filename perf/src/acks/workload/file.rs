@@ -1,11 +1,14 @@
 //! Reads a workload file of the OpenMessaging Benchmark. A field that cannot be obeyed is refused by its name.
 
+use std::fmt;
 use std::fs;
+use std::marker::PhantomData;
 use std::path::{self, Path, PathBuf};
+use std::str::FromStr;
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::{self, IgnoredAny, Unexpected, Visitor};
+use serde::{Deserialize, Deserializer};
 
 use crate::produce::LoadArgs;
 use crate::schedule::Arrivals;
@@ -40,25 +43,61 @@ const TURN_WARM_UP: Duration = Duration::from_millis(300);
 )]
 pub struct Workload {
     name: Option<String>,
+    #[serde(deserialize_with = "number")]
     topics: usize,
+    #[serde(deserialize_with = "number")]
     partitions_per_topic: usize,
     key_distributor: Keys,
+    #[serde(deserialize_with = "number")]
     message_size: usize,
     message_size_distribution: Option<IgnoredAny>,
     payload_file: Option<PathBuf>,
     use_randomized_payloads: bool,
+    #[serde(deserialize_with = "number")]
     random_bytes_ratio: f64,
+    #[serde(deserialize_with = "number")]
     randomized_payload_pool_size: usize,
+    #[serde(deserialize_with = "number")]
     subscriptions_per_topic: usize,
+    #[serde(deserialize_with = "number")]
     consumer_per_subscription: usize,
+    #[serde(deserialize_with = "number")]
     producers_per_topic: usize,
     /// Messages per second over all topics; 0 asks for the highest rate.
-    producer_rate: f64,
+    #[serde(deserialize_with = "number")]
+    producer_rate: u64,
     #[serde(rename = "consumerBacklogSizeGB")]
+    #[serde(deserialize_with = "number")]
     consumer_backlog_size_gb: f64,
     backlog_drain_ratio: Option<f64>,
+    #[serde(deserialize_with = "number")]
     test_duration_minutes: f64,
     warmup_duration_minutes: Option<f64>,
+}
+
+/// Reads a number with or without quotes, as the benchmark does. Templates write them with.
+fn number<'de, D: Deserializer<'de>, T: FromStr>(deserializer: D) -> Result<T, D::Error> {
+    struct Number<T>(PhantomData<T>);
+
+    impl<T: FromStr> Visitor<'_> for Number<T> {
+        type Value = T;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            let takes_fractions = "0.5".parse::<T>().is_ok();
+            let kind = if takes_fractions {
+                "a number such as 0.5"
+            } else {
+                "a whole number such as 1024"
+            };
+            write!(f, "{kind}, without a sign, a unit or separators")
+        }
+
+        fn visit_str<E: de::Error>(self, text: &str) -> Result<T, E> {
+            text.parse().map_err(|_| E::invalid_value(Unexpected::Str(text), &self))
+        }
+    }
+
+    deserializer.deserialize_str(Number(PhantomData))
 }
 
 /// So many minutes, if they are between none and a year's.
@@ -73,11 +112,18 @@ fn require(holds: bool, otherwise: impl Into<String>) -> Result<(), String> {
 impl Workload {
     /// Reads a file.
     pub fn read(path: &Path) -> Result<Workload, String> {
-        Workload::parse(&fs::read_to_string(path).map_err(|error| error.to_string())?)
+        Workload::parse(&config::properties::read(path).map_err(|error| error.to_string())?)
     }
 
     fn parse(text: &str) -> Result<Workload, String> {
-        let workload: Workload = yaml_serde::from_str(text).map_err(|error| error.to_string())?;
+        // The library would count a byte order mark as the first line's indentation.
+        let text = text.trim_start_matches('\u{feff}');
+        let workload: Workload =
+            yaml_serde::from_str(text).map_err(|error| match error.location() {
+                // The library's message has no position at the very start.
+                Some(at) if at.index() == 0 => format!("{error} at line 1 column 1"),
+                _ => error.to_string(),
+            })?;
         workload.check().map(|()| workload)
     }
 
@@ -109,8 +155,8 @@ impl Workload {
             "consumerPerSubscription is missing or 0, so the subscriptions would not be read",
         )?;
         require(
-            self.producer_rate == 0.0 || (1.0..=1e9).contains(&self.producer_rate),
-            "producerRate is between 1 and 1,000,000,000 messages per second, or 0 for the highest rate",
+            self.producer_rate <= 1_000_000_000,
+            "producerRate is at most 1,000,000,000 messages per second; 0 asks for the highest rate",
         )
     }
 
@@ -121,7 +167,7 @@ impl Workload {
 
     /// Messages per second over all topics; `None` asks for the highest rate.
     pub fn rate(&self) -> Option<f64> {
-        (self.producer_rate > 0.0).then_some(self.producer_rate)
+        (self.producer_rate > 0).then_some(self.producer_rate as f64)
     }
 
     /// Whether its messages are read.
@@ -262,6 +308,18 @@ mod tests {
     }
 
     #[test]
+    fn a_file_from_windows_or_a_template_is_the_same_workload() {
+        let read = |text: &str| format!("{:?}", Workload::parse(text).unwrap());
+        assert_eq!(read(&format!("\u{feff}{}", ORDERS.replace('\n', "\r\n"))), read(ORDERS));
+        assert_eq!(read(&ORDERS.replace(": ", ": \"").replace('\n', "\"\n")), read(ORDERS));
+        assert!(
+            Workload::parse(&format!("```yaml\n{ORDERS}```"))
+                .unwrap_err()
+                .ends_with("at line 1 column 1")
+        );
+    }
+
+    #[test]
     fn a_payload_file_is_taken_as_it_is_if_it_has_the_size() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let text = format!("{ORDERS}payloadFile: {}", file.path().display());
@@ -297,6 +355,7 @@ mod tests {
         for (from, to, name) in [
             ("400000", "-1", "producerRate"),
             ("400000", "400,000", "producerRate"),
+            ("400000", "400.000", "producerRate"),
             ("messageSize: 10", "", "messageSize"),
             ("topics: 2", "topics: 1000", "topics"),
             ("Subscription: 2", "Subscription: 0", "consumerPerSubscription"),
