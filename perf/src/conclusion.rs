@@ -3,8 +3,9 @@
 
 use crate::acks::promise::label;
 use crate::bound::{Bracket, offered};
-use crate::recording::Recording;
+use crate::recording::{Point, Recording};
 use crate::summary::Cell;
+use crate::tables::{find, time};
 use crate::units;
 use crate::warnings::worst_disturbance;
 use words::list;
@@ -62,17 +63,21 @@ fn caution(run: &Recording) -> Option<String> {
 /// The highest rate at which each of a system's modes keeps `bound`.
 fn bounded(run: &Recording, cells: &[Cell<'_>], system: &str, bound: u64) -> String {
     let (mut kept, mut others) = (Vec::new(), String::new());
+    let mut exceeds_peak = false;
     for promise in run.promises_by_strength() {
         let (bracket, mode) =
             (Bracket::of(cells, system, &promise.name, bound), label(&promise.name));
         let rate = |cell| units::count(offered(cell));
+        let peak = find(cells, system, &promise.name, Point::Max);
+        exceeds_peak |=
+            bracket.kept.zip(peak).is_some_and(|(kept, peak)| offered(kept) > peak.rate().max);
         match (bracket.kept, bracket.missed) {
             (Some(cell), Some(missed)) if missed.saturated_hosts().is_empty() => {
                 kept.push(format!("{} records/s with {mode}", rate(cell)));
             }
             (Some(cell), _) => kept.push(format!("at least {} records/s with {mode}", rate(cell))),
             (None, Some(lowest)) if !bracket.is_unmeasured() => {
-                let p99 = crate::tables::time(lowest.latencies(), 99.0);
+                let p99 = time(lowest.latencies(), 99.0);
                 others += &format!(
                     " With {mode}, even {} records/s missed it, at a p99 of {p99}.",
                     rate(lowest)
@@ -82,6 +87,9 @@ fn bounded(run: &Recording, cells: &[Cell<'_>], system: &str, bound: u64) -> Str
                 others += &format!(" With {mode}, too few latencies were measured to tell.")
             }
         }
+    }
+    if exceeds_peak {
+        others += " A rate here exceeds its mode's peak, which was measured earlier and with fewer requests in flight.";
     }
     let bound = units::time(bound);
     let doubt = evidence::of_system(run, cells, system)

@@ -15,6 +15,8 @@ use crate::units::Rate;
 const SAMPLES: u64 = 1_000;
 /// The search goes down to so many requests per second.
 const REQUESTS_PER_SECOND_MIN: f64 = 100.0;
+/// It goes down to this share of the peak, if that is less.
+const PEAK_SHARE_MIN: f64 = 0.1;
 /// The most rates that are tried for one system and promise.
 const STEPS_MAX: usize = 12;
 /// A turn lasts so many times the bound, so that the bound itself is a small part of it.
@@ -38,7 +40,8 @@ pub fn run(
         let next = |(plan, peak): &(Plan, f64)| {
             let system = &bench.systems[plan.system].name;
             let bracket = Bracket::of(&cells, system, plan.promise.name, bound.as_nanos() as u64);
-            let rate = bracket.next(*peak, REQUESTS_PER_SECOND_MIN * batch)?;
+            let rate = bracket
+                .next(*peak, (REQUESTS_PER_SECOND_MIN * batch).min(peak * PEAK_SHARE_MIN).ceil())?;
             let seconds = shortest.max(length_for(SAMPLES, count, rate as f64 / batch));
             Some((
                 Plan { point: Point::Rate(rate), rate: Rate::PerSecond(rate as f64), ..*plan },

@@ -31,7 +31,7 @@ impl Resource {
             Resource::BrokersNetwork => "the network between the brokers",
             Resource::LoadNetwork => "the network from the load hosts",
             Resource::Shards => "the CPU time of its shards",
-            Resource::SharedCores => "the cores that it shares with the load",
+            Resource::SharedCores => "the cores that it shares with the load generator",
         }
     }
 }
@@ -66,7 +66,7 @@ fn of_system(run: &Recording, cells: &[Cell<'_>], system: &SystemFacts) -> Vec<S
     if !limited.is_empty() {
         let clauses = limited
             .iter()
-            .map(|(resource, some)| format!("by {} with {}", resource.name(), modes(some, count)));
+            .map(|(resource, some)| format!("by {} ({})", resource.name(), modes(some, count)));
         sentences.push(format!(
             "The peak of {name} was limited {}.",
             Vec::from_iter(clauses).join("; ")

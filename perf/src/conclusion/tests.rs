@@ -137,8 +137,7 @@ fn the_limit_is_the_resource_that_was_full() {
                 Some(NetworkFacts { has_broker_hosts: true, ..NetworkFacts::default() });
         }
     };
-    let by =
-        |resource: &str| format!("The peak of a was limited by {resource} with acks=1 unsynced.");
+    let by = |resource: &str| format!("The peak of a was limited by {resource} (acks=1 unsynced).");
     assert_eq!(
         limit(&|run| run.turns[0].broker_micros = Some(95.0)),
         by("the CPU time of its shards")
@@ -146,7 +145,7 @@ fn the_limit_is_the_resource_that_was_full() {
     assert_eq!(limit(&disk(1.05e8)), by("the disks"));
     assert_eq!(
         limit(&|run| run.turns[0].shared_machine = Some(machine(0.5, 0.97))),
-        by("the cores that it shares with the load")
+        by("the cores that it shares with the load generator")
     );
     assert_eq!(
         limit(&|run| run.turns[0].shared_machine = Some(machine(0.95, 0.5))),
@@ -181,4 +180,7 @@ fn a_bound_has_a_rate_for_each_mode_or_the_reason_for_none() {
          to tell. With acks=all unsynced, even 1,000 records/s missed it, at a p99 of 8.00 ms. This is uncertain, since \
          fewer than three rounds were counted."
     );
+    let mut slower_peak = run.clone();
+    slower_peak.turns.push(peak("a", "acks=1", 8_000.0));
+    assert!(said(&slower_peak, "Bound").contains("exceeds its mode's peak"));
 }

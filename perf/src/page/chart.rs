@@ -141,7 +141,10 @@ impl Axis {
 
 /// An axis label without needless digits.
 fn plain(value: f64) -> String {
-    if value >= 1.0 || value == 0.0 {
+    if value >= 1e5 {
+        // Six digits do not fit beside the chart.
+        format!("{}k", units::count(value / 1e3))
+    } else if value >= 1.0 || value == 0.0 {
         units::count(value)
     } else {
         format!("{value:.6}").trim_end_matches('0').into()
@@ -272,6 +275,7 @@ mod tests {
         let texts: Vec<String> = axis.ticks().into_iter().map(|(_, text)| text).collect();
         assert_eq!(texts, ["0.1", "1", "10", "100"]);
         assert!((axis.place(1.0) - 1.0 / 3.0).abs() < 1e-9);
+        assert_eq!([1e4, 1e5].map(plain), ["10,000", "100k"]);
         // One value alone has an axis, too.
         axis.fit([5.0].into_iter());
         assert_eq!((axis.from, axis.to), (1.0, 10.0));
