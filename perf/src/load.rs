@@ -8,6 +8,7 @@
 //! counts from there. At [`Pace::Max`] there is no schedule: a connection keeps a fixed number of
 //! requests in flight, which measures throughput, and latency only as what that queue costs.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -256,12 +257,27 @@ pub fn run_on(
         }
         shares[number % threads].push(Connection::new(lane, number, count, run, clock));
     }
+    // A failure ends the other threads and the wait for the window's end, which may be minutes away.
+    let (has_failed, waiter) = (&AtomicBool::new(false), &thread::current());
+    let wait_until = |at: u64| {
+        while clock.now() < at && !has_failed.load(Ordering::Acquire) {
+            thread::park_timeout(Duration::from_nanos(at.saturating_sub(clock.now())));
+        }
+    };
     let (parts, costs) = thread::scope(|scope| {
-        let spawn = |share| scope.spawn(move || event_loop(share, clock));
+        let spawn = |share| {
+            scope.spawn(move || {
+                event_loop(share, clock, has_failed).inspect_err(|_| {
+                    has_failed.store(true, Ordering::Release);
+                    waiter.unpark();
+                })
+            })
+        };
         let threads: Vec<_> = shares.into_iter().map(spawn).collect();
-        clock.sleep_until(window.from);
+        clock.sleep_until(0);
+        wait_until(window.from);
         let (mut meter, client) = (Meter::begin(&run.pids), machine::this_cpu());
-        clock.sleep_until(window.to);
+        wait_until(window.to);
         let at_end = (meter.read(), machine::this_cpu());
         let parts: Vec<_> =
             threads.into_iter().map(|t| t.join().expect("no thread of a run panics")).collect();
@@ -309,8 +325,12 @@ fn gather(
     })
 }
 
-/// Drives `connections` until all their requests are finished.
-fn event_loop(mut connections: Vec<Connection>, clock: Clock) -> Result<Part, PerfError> {
+/// Drives `connections` until all their requests are finished, or another thread has failed.
+fn event_loop(
+    mut connections: Vec<Connection>,
+    clock: Clock,
+    has_failed: &AtomicBool,
+) -> Result<Part, PerfError> {
     machine::sharpen_timers();
     let mut part = Part::new();
     // Only connections with unfinished requests are polled: the kernel's cost is per descriptor.
@@ -333,7 +353,7 @@ fn event_loop(mut connections: Vec<Connection>, clock: Clock) -> Result<Part, Pe
                 waiting.push(at);
             }
         }
-        if wake_at == u64::MAX {
+        if wake_at == u64::MAX || has_failed.load(Ordering::Acquire) {
             return Ok(Part { busy: thread.share(), ..part });
         }
         let mut polled = Vec::from_iter(waiting.iter().map(|&at| connections[at].interest()));
