@@ -13,6 +13,7 @@ import ssl
 import subprocess
 import urllib.request
 from pathlib import Path
+from typing import Any
 
 import mirrors as m
 from apache import call, has
@@ -150,27 +151,28 @@ def created(node: Node, name: str) -> list[int]:
     return [len(it["ReplicaNodes"]) for it in topic["Partitions"]]
 
 
-def start_perf(cluster, command, *words):
+def start_perf(cluster: Cluster, command: str, *words: object) -> subprocess.Popen[str]:
     line = [PERF, command, "--bootstrap", f"shop={cluster.bootstrap}", "--out", "out", *words]
-    return subprocess.Popen(map(str, line), cwd=cluster.home, env=ENV, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    return subprocess.Popen([str(it) for it in line], cwd=cluster.home, env=ENV, text=True,
+                            stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
 
-def finish_perf(process, code=0):
+def finish_perf(process: subprocess.Popen[str], code: int = 0) -> str:
     said = process.communicate(timeout=600)[0]
     assert process.returncode == code, f"it ended with {process.returncode}:\n{said}"
     return said
 
 
-def recorded(cluster):
+def recorded(cluster: Cluster) -> Any:
     return json.loads((cluster.home / "out/run.json").read_text())
 
 
-def perf_topics(cluster):
+def perf_topics(cluster: Cluster) -> list[str]:
     """Those of the harness that have records."""
     return [it["name"] for it in cluster.json("topic", "list") if it["name"].startswith("perf-") and it["bytes"]]
 
 
-def perf_workload(cluster):
+def perf_workload(cluster: Cluster) -> None:
     (cluster.home / "order.bin").write_bytes(PAYLOAD)
     file = cluster.home / "orders.yaml"
     file.write_text(WORKLOAD)
@@ -179,8 +181,12 @@ def perf_workload(cluster):
         until(lambda: len(perf_topics(cluster)) == 2, "both topics")
         consumer = m.ck.Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "watcher", **m.QUIET})
         consumer.assign([m.ck.TopicPartition(perf_topics(cluster)[0], it, 0) for it in range(4)])
-        records = []
-        until(lambda: records.extend(consumer.consume(500, 1)) or len({it.partition() for it in records}) == 4 and len(records) > 500)
+        records: list[Any] = []
+
+        def has_enough() -> bool:
+            records.extend(consumer.consume(500, 1))
+            return len({it.partition() for it in records}) == 4 and len(records) > 500
+        until(has_enough, "records of each partition")
         consumer.close()
     finally:
         process.send_signal(signal.SIGINT)
@@ -188,7 +194,8 @@ def perf_workload(cluster):
     assert {it.value() for it in records} == {PAYLOAD} and not perf_topics(cluster)
     # librdkafka's murmur2_random is the partitioner of Kafka's Java producer.
     m.create(cluster.bootstrap, "keys", 4)
-    producer, partitions = m.producer(cluster.bootstrap), {}
+    producer = m.producer(cluster.bootstrap)
+    partitions: dict[bytes, int] = {}
     for record in records:
         producer.produce("keys", b"", record.key(), on_delivery=lambda _, it: partitions.update({it.key(): it.partition()}))
     producer.flush(60)
@@ -214,7 +221,7 @@ def perf_workload(cluster):
     ok("a workload writes the report, from here and from two workers, or names the field that it cannot obey")
 
 
-def perf_bound(cluster):
+def perf_bound(cluster: Cluster) -> None:
     brief = [*BRIEF, "--seconds", 0.3, "--batch", 1, "--size", 100]
     said = finish_perf(start_perf(cluster, "acks", *brief, "--promises", "acks=0,acks=1", "--p99", "1ns"))
     has(said, "No rate was found at which shop keeps a p99 of", "With acks=0, even", "With acks=1 unsynced, even")
@@ -225,10 +232,10 @@ def perf_bound(cluster):
     ok("--p99 finds a measured rate, and says so where no rate keeps the bound")
 
 
-def perf_faults(cluster):
+def perf_faults(cluster: Cluster) -> None:
     node = cluster[1]
 
-    def start_long_turn():
+    def start_long_turn() -> tuple[subprocess.Popen[str], str]:
         earlier = set(perf_topics(cluster))
         process = start_perf(cluster, "acks", *BRIEF, "--seconds", 500, "--promises", "acks=1", "--size", 100, "--batch", 1, "--in-flight", 1)
         # Topics 0 and 1 are those of the survey and the warm-up.
