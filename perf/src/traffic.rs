@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use client::admin::partition_of_key;
 use engine::batch::{BatchBuilder, NewRecord};
 use serde::{Deserialize, Serialize};
 
@@ -105,7 +106,7 @@ impl Source {
             let mut bytes = [0; KEY_RANDOM_BYTES];
             random_bytes(&mut bytes, &mut random);
             let key = URL_SAFE_NO_PAD.encode(bytes);
-            let partition = partition_of(key.as_bytes(), partitions);
+            let partition = partition_of_key(key.as_bytes(), partitions);
             (key, partition)
         };
         let keys = (0..if traffic.keys == Keys::None { 0 } else { KEY_COUNT }).map(key).collect();
@@ -122,11 +123,6 @@ impl Source {
         };
         Arc::new(Source { order: traffic.keys, keys, values })
     }
-}
-
-/// The partition that Kafka's Java producer chooses for a key.
-fn partition_of(key: &[u8], partitions: usize) -> i32 {
-    ((murmur2::murmur2(key, murmur2::KAFKA_SEED) & 0x7fff_ffff) as usize % partitions) as i32
 }
 
 /// Makes the batches of one producer for the partitions of one leader.
@@ -233,7 +229,7 @@ mod tests {
         let mut uses = BTreeMap::<Vec<u8>, usize>::new();
         for (partition, key, _) in records(keys, Values::Fixed(vec![1])) {
             let key = key.expect("a key");
-            assert_eq!((partition, key.len()), (partition_of(&key, 4), 10));
+            assert_eq!((partition, key.len()), (partition_of_key(&key, 4), 10));
             *uses.entry(key).or_default() += 1;
         }
         uses.into_values().collect()

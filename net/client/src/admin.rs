@@ -59,7 +59,7 @@ pub use lifecycle::NewTopic;
 pub use links::{FAILED, NOT_COMPARED, STRANDED};
 pub use links::{GroupStatus, LinkStatus, MirrorPartition, MirrorStatus, StrandedGroup};
 pub use offsets::{Lag, OffsetSpec, Reset, ResetTo};
-pub use produce::Producer;
+pub use produce::{Producer, partition_of_key};
 pub use replicas::{Election, LogDir, Reassignment, Replica};
 pub use retention::{Expiry, Loss, losses_of_new_topic};
 pub use share_groups::{Blocker, SHARE, Window, Windows};

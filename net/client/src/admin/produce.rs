@@ -79,7 +79,7 @@ impl Producer {
         let len = |bytes: Option<&[u8]>| 10 + bytes.map_or(0, <[u8]>::len);
         let headers: usize = record.headers.iter().map(|it| it.0.len() + len(it.1)).sum();
         let bytes = 20 + len(record.key) + len(record.value) + headers;
-        let by_key = |key| ((murmur2(key) & 0x7fff_ffff) as usize % self.sequences.len()) as i32;
+        let by_key = |key| partition_of_key(key, self.sequences.len());
         let chosen = partition.or(record.key.map(by_key));
         let open =
             self.waiting.get(&chosen.unwrap_or(self.sticky[0])).map_or(0, BatchBuilder::size);
@@ -176,17 +176,8 @@ impl Admin {
     }
 }
 
-/// MurmurHash2 with the seed of Java's partitioner.
-fn murmur2(key: &[u8]) -> u32 {
-    let mix = |word: u32| word.wrapping_mul(0x5bd1_e995);
-    let mut hash = 0x9747_b28c ^ key.len() as u32;
-    for chunk in key.chunks(4) {
-        let word = chunk.iter().rfold(0, |word, &byte| word << 8 | u32::from(byte));
-        hash = match chunk.len() {
-            4 => mix(hash) ^ mix(mix(word) ^ (mix(word) >> 24)),
-            _ => mix(hash ^ word),
-        };
-    }
-    hash = mix(hash ^ (hash >> 13));
-    hash ^ (hash >> 15)
+/// The partition that Kafka's Java producer chooses for a key.
+#[doc(hidden)]
+pub fn partition_of_key(key: &[u8], partitions: usize) -> i32 {
+    ((murmur2::murmur2(key, murmur2::KAFKA_SEED) & 0x7fff_ffff) as usize % partitions) as i32
 }
