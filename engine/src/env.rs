@@ -38,6 +38,8 @@ pub use trouble::{ErrorClass, is_unreadable, retry_on_emfile};
 /// Alignment, in bytes, of the position, the length and the memory of a write to a file that bypasses
 /// the page cache.
 pub const BLOCK_ALIGN: usize = 4096;
+/// The shortest turn of an event loop that counts as a [stall](Env::stalled).
+pub const STALL_MIN: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// A read of so many bytes gives way to syncs. A shorter one delays them less than its change of threads would.
 const LONG_READ_BYTES: usize = 128 << 10;
@@ -363,8 +365,9 @@ pub trait Env: Clone + 'static {
     fn busy_since(&self, now: Instant) -> Instant {
         now
     }
-    /// A running total of the time in which the shard had nothing to do. It is zero where the event loop does not tell.
-    fn slept(&self) -> std::time::Duration {
+    /// A running total of the turns in which the shard has looked for no event for [`STALL_MIN`] or longer, although it was
+    /// not asleep. It is zero where the event loop does not tell.
+    fn stalled(&self, _now: Instant) -> std::time::Duration {
         std::time::Duration::ZERO
     }
     /// Has the event loop look at the clock at this time, in place of an earlier such call. If its thread is stopped or has no

@@ -310,10 +310,10 @@ impl Env for RealEnv {
     }
 
     #[inline]
-    fn slept(&self) -> Duration {
+    fn stalled(&self, now: Instant) -> Duration {
         match &self.0.tasks {
             Tasks::Epoll(_) => Duration::ZERO,
-            Tasks::Uring(reactor) => reactor.slept.get(),
+            Tasks::Uring(reactor) => reactor.stalled(now),
         }
     }
 

@@ -135,14 +135,20 @@ fn a_wait_that_a_busy_shard_notices_late_blames_no_follower_for_that() {
 
 #[test]
 fn a_disk_is_blamed_only_for_what_the_turns_of_a_busy_shard_do_not_explain() {
-    let disk_millis = |slept, busy_since, now| {
+    let disk_millis = |stalled, busy_since, now| {
         let mut trace = Trace::new(at(0));
-        trace.wait_in_steps(Cause::Disk(0), Duration::from_millis(slept), at(busy_since), at(now));
+        trace.wait_in_steps(
+            Cause::Disk(0),
+            Duration::from_millis(stalled),
+            at(busy_since),
+            at(now),
+        );
         assert_eq!(trace.spent.latency_micros(), now * 1_000);
         trace.spent.micros_of(Cause::Disk(0)) / 1_000
     };
-    assert_eq!(disk_millis(0, 100, 150), 0, "three long turns");
-    assert_eq!(disk_millis(100, 100, 150), 100, "a slow disk, and then one long turn");
+    assert_eq!(disk_millis(0, 30, 45), 0, "three slow turns");
+    assert_eq!(disk_millis(50, 100, 150), 100, "a slow disk, and then one long turn");
+    assert_eq!(disk_millis(400, 404, 404), 4, "a pause before the write was submitted");
     assert_eq!(disk_millis(0, 395, 400), 385, "a slow disk beside short turns");
     assert_eq!(disk_millis(0, 399, 400), 400, "a slow disk beside a prompt shard");
 }

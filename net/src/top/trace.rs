@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use engine::env::STALL_MIN;
 use engine::ids::{BrokerId, TopicPartition};
 use engine::time::Instant;
 
@@ -214,21 +215,22 @@ impl Trace {
         busy_since
     }
 
-    /// Like [`Trace::wait`], for a wait in which the shard has to act [`STEPS`] times, and has `slept` for some time. A busy
-    /// shard has been late for each step.
+    /// Like [`Trace::wait`], for a wait in which the shard has to act [`STEPS`] times. A busy shard has been late for each
+    /// step. Its long turns in that time are known, and have taken `stalled` in sum.
     #[inline]
     pub(crate) fn wait_in_steps(
         &mut self,
         cause: Cause,
-        slept: Duration,
+        stalled: Duration,
         busy_since: Instant,
         now: Instant,
     ) -> Instant {
-        if now < busy_since.after(LAG_MIN) {
+        if stalled.is_zero() && now < busy_since.after(LAG_MIN) {
             return self.wait(cause, now, now);
         }
-        let end = super::earlier(now, now.since(busy_since) * STEPS).max(self.at.after(slept));
-        self.wait(cause, end.min(busy_since), now)
+        let lag = now.since(busy_since);
+        let late = if lag < STALL_MIN { stalled + lag * STEPS } else { stalled.max(lag) };
+        self.wait(cause, super::earlier(now, late), now)
     }
 
     /// Divides the time until `now` in the proportions of other time, such as that of the requests ahead. Without any, it

@@ -30,6 +30,7 @@ use super::ring::Ring;
 use super::threads::Startup;
 use super::timers::Timers;
 use super::{ShardOptions, since};
+use crate::env::STALL_MIN;
 use crate::env::activity::Activity;
 use crate::env::remote::RemoteWakes;
 use crate::time::Instant;
@@ -58,8 +59,8 @@ pub(super) struct Reactor {
     pub turns: Watch,
     /// The earliest time at which one of the events that the ring has last given may have happened.
     pub busy_since: Cell<Instant>,
-    /// The time that it has slept before such times, in sum.
-    pub slept: Cell<Duration>,
+    /// When it last left the ring, and the length of the stalls before that in sum.
+    stalls: Cell<(Instant, Duration)>,
     /// No sleep that begins before this time goes beyond it.
     pub awake_at: Cell<Instant>,
     remote: Arc<RemoteWakes>,
@@ -77,7 +78,7 @@ pub(super) fn make(options: &ShardOptions) -> io::Result<(LocalExecutor, Rc<Reac
         timers: Timers::default(),
         turns: Watch::new(0),
         busy_since: Cell::new(Instant::ZERO),
-        slept: Cell::default(),
+        stalls: Cell::default(),
         awake_at: Cell::new(Instant::ZERO),
         remote: Arc::new(RemoteWakes::new()?),
         has_polled: Cell::new(true),
@@ -155,6 +156,13 @@ impl Reactor {
         if self.has_ended.get() { Poll::Pending } else { task.poll(cx) }
     }
 
+    /// See [`crate::env::Env::stalled`].
+    #[inline]
+    pub(super) fn stalled(&self, now: Instant) -> Duration {
+        let (entered_at, sum) = self.stalls.get();
+        if now >= entered_at.after(STALL_MIN) { sum + now.since(entered_at) } else { sum }
+    }
+
     fn end_of_sleep(&self, now: Instant) -> Option<Instant> {
         let awake_at = Some(self.awake_at.get()).filter(|at| *at > now);
         self.timers.next().into_iter().chain(awake_at).min()
@@ -182,7 +190,9 @@ impl Reactor {
                     true => due.map_or(entered_at, |due| due.min(entered_at)),
                     false => before,
                 });
-                self.slept.update(|slept| slept + self.busy_since.get().since(now));
+                let slept = self.busy_since.get().nanos().saturating_sub(now.nanos());
+                let awake_until = Instant::from_nanos(entered_at.nanos() - slept);
+                self.stalls.set((entered_at, self.stalled(awake_until)));
                 self.remote.deliver();
                 self.timers.wake(entered_at);
                 self.turns.raise(self.turns.value() + 1);

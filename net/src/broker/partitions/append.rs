@@ -680,20 +680,20 @@ fn on_refused<E: NetEnv>(
 impl Appended {
     /// Waits until each batch is as durable as its acks ask, or for the deadline. `tell` gets the outcomes in their order.
     pub(crate) async fn done<E: NetEnv>(
-        self,
+        &self,
         partitions: &Partitions<E>,
         deadline: Option<Instant>,
         trace: &mut Trace,
         mut tell: impl FnMut(Outcome),
     ) {
-        for (ticket, part) in self.tickets.into_iter().zip(&self.parts) {
-            let waited = match &ticket {
+        for (ticket, part) in self.tickets.iter().zip(&self.parts) {
+            let waited = match ticket {
                 Ok(ticket) if !ticket.is_done() => {
                     await_ticket(partitions, part.id, ticket, deadline, trace).await
                 }
                 _ => Ok(()),
             };
-            tell(waited.and(ticket).map(|ticket| Done {
+            tell(waited.and(ticket.as_ref().map_err(Failure::clone)).map(|ticket| Done {
                 base: ticket.appended.base.to_wire(),
                 log_append_time: ticket.appended.log_append_time.0,
                 log_start: ticket.log_start.to_wire(),
@@ -715,11 +715,16 @@ async fn await_ticket<E: NetEnv>(
 ) -> Result<(), Failure> {
     let (cx, begun, mut is_written) = (&partitions.cx, trace.at(), false);
     cx.env().look_up_at(begun.after(STOP_UNNOTICED_MAX));
-    let mut slept = cx.env().slept();
+    let mut stalled = cx.env().stalled(begun);
     let mut waited = |cause| {
         let (from, now) = (trace.at(), cx.env().now());
-        let before = std::mem::replace(&mut slept, cx.env().slept());
-        let to = trace.wait_in_steps(cause, slept - before, cx.env().busy_since(now), now);
+        let before = std::mem::replace(&mut stalled, cx.env().stalled(now));
+        let to = trace.wait_in_steps(
+            cause,
+            stalled.saturating_sub(before),
+            cx.env().busy_since(now),
+            now,
+        );
         if let Cause::Disk(_) = cause {
             cx.top.lateness.borrow_mut().on_wait(cause, from, to);
         }
