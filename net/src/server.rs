@@ -92,7 +92,7 @@ pub(crate) struct Connection<E: NetEnv> {
     is_ended: Cell<bool>,
     /// Its charge in the pool of connections, unless it has moved to another shard.
     counted: Cell<Option<Counted>>,
-    queue: RefCell<VecDeque<Started<E>>>,
+    queue: RefCell<VecDeque<Box<Started<E>>>>,
     /// Requests started over all time.
     started: Watch,
     /// Requests answered over all time.

@@ -480,17 +480,17 @@ impl<E: NetEnv> Produce<E> {
     /// response. Returns `None` for `acks = 0`, which has no response. An error then closes the
     /// connection, as in Kafka, because the client has no other way to learn of it.
     pub(crate) async fn finish(
-        mut self,
+        &mut self,
         shard: &Shard<E>,
         listener: &str,
         refusals: &RefCell<Refusals>,
         trace: &mut Trace,
     ) -> Result<Option<Encoded>, ErrorCode> {
-        if let Some((positions, appended)) = self.own.take() {
+        if let Some((positions, appended)) = &self.own {
             let deadline = self.timeout.map(|timeout| trace.at().after(timeout));
-            let (mut positions, entries) = (positions.into_iter(), &mut self.entries);
+            let (mut positions, entries) = (positions.iter(), &mut self.entries);
             let tell = |outcome| {
-                entries[positions.next().expect("each batch has one") as usize].1 = Some(outcome);
+                entries[*positions.next().expect("each batch has one") as usize].1 = Some(outcome);
             };
             appended.done(shard.partitions(), deadline, trace, tell).await;
         }

@@ -73,8 +73,15 @@ const EXPIRED_WAIT_MAX: Duration = Duration::from_secs(1);
 type Answers = SmallVec<Outgoing, 1>;
 
 /// The work that is left of a started request.
+#[derive(Default)]
 enum Pending<E: NetEnv> {
-    Produce(Produce<E>, Memory),
+    /// The reader has yet to fill it in, or the writer has taken it.
+    #[default]
+    Nothing,
+    Produce(
+        Produce<E>,
+        #[expect(dead_code, reason = "it is held until the response is ready")] Memory,
+    ),
     Fetch(Fetch, Memory, Arc<Client>),
     Replica(ReplicaRequest<E>),
     /// All other handlers run when the requests ahead are answered, and see their changes.
@@ -88,7 +95,7 @@ struct Memory {
     _overdrawn: Option<Box<WorkPermit>>,
 }
 
-/// A request between the reader and the writer.
+/// A request between the reader and the writer. It is boxed, because it would be copied some twenty times.
 pub(super) struct Started<E: NetEnv> {
     pending: Pending<E>,
     /// The key of its API.
@@ -188,7 +195,7 @@ impl<E: NetEnv> Connection<E> {
         authentication: &Authentication,
         frame: &Frame,
         arrival: Trace,
-    ) -> Result<Started<E>, End> {
+    ) -> Result<Box<Started<E>>, End> {
         let (client, expires_at) = (authentication.client(), authentication.expires_at());
         let (shard, received_at) = (&self.shard, self.times.asked.get());
         let mut body = Reader::of_request(frame);
@@ -208,8 +215,11 @@ impl<E: NetEnv> Connection<E> {
         let quotas = self.throttle(&header, client, &mut stage, &mut counts).await?;
         let policy = Policy::of(shard);
         let context = RequestContext::new(&header, client, &policy, received_at);
+        let (pending, timed, time) = (Pending::Nothing, Timed::default(), quotas.time());
+        let mut started =
+            Box::new(Started { pending, key, since: received_at, quotas, expires_at, timed });
         let handle = async {
-            Ok::<_, End>(match key {
+            started.pending = match key {
                 ProduceRequest::KEY => {
                     let request = ProduceRequest::decode(&mut body, version).map_err(malformed)?;
                     let mut memory = self.reserve(client, body.weight(), &mut stage).await?;
@@ -238,17 +248,17 @@ impl<E: NetEnv> Connection<E> {
                     self.last_other.set(self.started.value() + 1);
                     Pending::Other(frame.clone(), client.clone())
                 }
-            })
+            };
+            Ok::<_, End>(())
         };
-        let pending = self.shard.metered(quotas.time(), pin!(handle)).await?;
+        self.shard.metered(time, pin!(handle)).await?;
         shard.metrics().received(frame.len());
-        let since = match pending {
-            Pending::Other(..) => received_at,
-            _ => shard.took(key, Stage::Local, received_at),
-        };
-        stage.lap(Cause::Handler, since);
-        let timed = self.timed((&header, client), arrival, &stage, counts);
-        Ok(Started { pending, key, since, quotas, expires_at, timed })
+        if !matches!(started.pending, Pending::Other(..)) {
+            started.since = shard.took(key, Stage::Local, received_at);
+        }
+        stage.lap(Cause::Handler, started.since);
+        started.timed = self.timed((&header, client), arrival, &stage, counts);
+        Ok(started)
     }
 
     /// Only other brokers may call the private APIs.
@@ -374,21 +384,21 @@ impl<E: NetEnv> Connection<E> {
         let shard = &self.shard;
         while self.started.reach(self.answered.value() + 1).await.is_ok() {
             let next = self.queue.borrow_mut().pop_front();
-            let Started { pending, key, mut since, quotas, expires_at, mut timed } =
-                next.expect("a started request is queued");
+            let mut started = next.expect("a started request is queued");
             self.tenant.get().adopt_task(shard.env());
-            if matches!(pending, Pending::Fetch(..) | Pending::Other(..)) {
-                self.check_session(expires_at)?;
-            }
-            if let Pending::Produce(..) = pending {
-                let first = Started { pending, key, since, quotas, expires_at, timed };
-                let count = self.answer_produces(first).await?;
+            if let Pending::Produce(..) = started.pending {
+                let count = self.answer_produces(started).await?;
                 self.answered.raise(self.answered.value() + count);
                 continue;
             }
-            let mut stage = self.timing.begin_turn(&mut timed);
-            let response = match pending {
-                Pending::Produce(..) => unreachable!("it has been answered"),
+            let Started { ref mut pending, key, mut since, ref quotas, expires_at, ref mut timed } =
+                *started;
+            if matches!(pending, Pending::Fetch(..) | Pending::Other(..)) {
+                self.check_session(expires_at)?;
+            }
+            let mut stage = self.timing.begin_turn(timed);
+            let response = match std::mem::take(pending) {
+                Pending::Nothing | Pending::Produce(..) => unreachable!("it has been answered"),
                 Pending::Fetch(mut fetch, _held, client) => {
                     if let Some(at) = expires_at {
                         fetch.limit_wait(at.after(EXPIRED_WAIT_MAX).since(shard.env().now()));
@@ -418,7 +428,7 @@ impl<E: NetEnv> Connection<E> {
             }
             let ready = shard.took(key, Stage::Remote, since);
             stage.lap(Cause::Handler, ready);
-            let response = response.map(|response| self.seal(response, &quotas, ready, &mut timed));
+            let response = response.map(|response| self.seal(response, quotas, ready, timed));
             let sent = self.send(key, &mut stage, Answers::from_iter(response)).await;
             self.on_answered(key, timed, &stage);
             sent?;
@@ -428,24 +438,21 @@ impl<E: NetEnv> Connection<E> {
     }
 
     /// Answers a Produce, and with the same write the ready ones behind it. Returns their number.
-    pub(super) async fn answer_produces(&self, first: Started<E>) -> Result<u64, End> {
+    pub(super) async fn answer_produces(&self, first: Box<Started<E>>) -> Result<u64, End> {
         let (mut responses, mut bytes, mut count) = (Answers::new(), 0, 0);
         let (key, mut next, mut ended) = (first.key, Some(first), Ok(()));
-        while let Some(Started {
-            pending: Pending::Produce(produce, held),
-            since,
-            quotas,
-            mut timed,
-            ..
-        }) = next.take()
-        {
+        while let Some(mut started) = next.take() {
+            let Started { ref mut pending, since, ref quotas, ref mut timed, .. } = *started;
+            let Pending::Produce(produce, _) = pending else {
+                unreachable!("only those are ready")
+            };
             let (shard, acks) = (&self.shard, produce.acks());
-            let mut stage = self.timing.begin_turn(&mut timed);
+            let mut stage = self.timing.begin_turn(timed);
             let finished =
                 produce.finish(shard, &self.listener.name, &self.refusals, &mut stage).await;
             let ready = shard.took(key, Stage::Remote, since);
             shard.waited(&mut stage, Cause::Handler, ready);
-            drop(held);
+            *pending = Pending::Nothing;
             count += 1;
             match finished {
                 Ok(Some(response)) if !self.takes(response.len()) => {
@@ -453,7 +460,7 @@ impl<E: NetEnv> Connection<E> {
                 }
                 Ok(Some(response)) => {
                     bytes += response.len();
-                    responses.push(self.seal(response.into(), &quotas, ready, &mut timed));
+                    responses.push(self.seal(response.into(), quotas, ready, timed));
                 }
                 Ok(None) => {}
                 Err(code) => {

@@ -39,6 +39,7 @@ pub(super) struct Timing {
 }
 
 /// A request that the reader has started.
+#[derive(Default)]
 pub(super) struct Timed {
     trace: Trace,
     /// The writer's running total at that time.
@@ -202,28 +203,28 @@ impl<E: NetEnv> Connection<E> {
 
     /// Counts a request whose writer's stage has ended. Returns its time.
     #[inline]
-    pub(super) fn on_answered(&self, api: i16, timed: Timed, stage: &Trace) -> Spent {
-        let (Timed { mut trace, tally, mut counts, pause, .. }, timing) = (timed, &self.timing);
+    pub(super) fn on_answered(&self, api: i16, timed: &mut Timed, stage: &Trace) -> Spent {
+        let (Timed { trace, tally, counts, pause, .. }, timing) = (timed, &self.timing);
         let (mut written, now, top) = (timing.written.get(), stage.at(), &self.shard.top);
         written.accrue(&stage.spent);
         timing.written.set(written);
         timing.answered_at.set(now);
         trace.append(stage);
-        let Some(tally) = tally else { return trace.spent };
+        let Some(tally) = tally.take() else { return trace.spent };
         if !pause.is_zero() {
             // A client that obeys has the same delay as one whose next request is held.
             let micros = u32::try_from(pause.as_micros()).unwrap_or(u32::MAX);
             let held = trace.spent.micros_of(Cause::Quota);
             trace.spent.charge(Cause::Quota, micros.saturating_sub(held));
-            counts.throttled_micros += timing.on_throttled(now, now.after(pause));
+            counts.throttled_micros += timing.on_throttled(now, now.after(*pause));
         }
-        top.clients.count(&tally, counts, now);
+        top.clients.count(&tally, *counts, now);
         if Rc::strong_count(&tally) == 1 {
             // The connection has gone on with another one, or has ended.
             top.clients.hand_in(&tally);
         }
         if trace.spent.latency_micros() >= SLOW_MIN.as_micros() as u64 {
-            top.slowest.borrow_mut().offer(&tally, api, &trace);
+            top.slowest.borrow_mut().offer(&tally, api, trace);
         }
         trace.spent
     }
