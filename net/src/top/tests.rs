@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use engine::ids::{BrokerId, TopicId};
+use engine::ids::{BrokerId, PartitionIndex, TopicId};
 use replication::Acks;
 
 use super::clients::CLIENTS_MAX;
@@ -92,7 +92,7 @@ fn a_busy_client_is_exact_among_a_million_others_and_the_rows_are_bounded() {
 #[test]
 fn a_busy_partition_stays_among_more_than_a_window_holds() {
     let top = Top::default();
-    let id = |partition| TopicPartition { topic: TopicId::ZERO, partition };
+    let id = |index| TopicPartition { topic: TopicId::ZERO, partition: PartitionIndex(index) };
     let traffic = |bytes_in| Traffic { bytes_in, ..Traffic::default() };
     top.count_partition(id(0), traffic(1_000), at(100));
     (1..50_000).for_each(|index| top.count_partition(id(index), traffic(10), at(100)));
@@ -179,7 +179,7 @@ fn many_waits_for_one_follower_hide_no_other_cause_and_all_expire() {
     assert_eq!(millis(300, 2_000), [20, 464]);
     assert_eq!(millis(300, 301_000), [20, 464]);
     assert_eq!(millis(300, 301_200), [464]);
-    assert_eq!(millis(10, 20_000), []);
+    assert!(millis(10, 20_000).is_empty());
 }
 
 #[test]
