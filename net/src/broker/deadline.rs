@@ -38,11 +38,8 @@ pub(crate) async fn in_time<E: NetEnv, T>(
     what: impl Future<Output = T>,
 ) -> Option<T> {
     let Some(deadline) = deadline else { return Some(what.await) };
-    let mut what = std::pin::pin!(what);
-    // A ready future needs no timer.
-    if let Some(ready) = future::poll_once(&mut what).await {
-        return Some(ready);
-    }
+    let what = std::pin::pin!(what);
+    // It is polled second, so a ready future needs no timer.
     let expired = async {
         cx.env().sleep_until(deadline).await;
         None

@@ -100,7 +100,8 @@ impl<T> FromIterator<T> for Array<'_, T> {
 
 impl<'a, T: Field<'a> + Clone + PartialEq> PartialEq for Array<'a, T> {
     fn eq(&self, other: &Self) -> bool {
-        self.len() == other.len() && self.iter().eq(other.iter())
+        // Each response compares its tagged arrays with empty ones.
+        self.len() == other.len() && (self.is_empty() || self.iter().eq(other.iter()))
     }
 }
 
