@@ -68,7 +68,12 @@ pub const fn below_micros(bucket: usize) -> Option<u64> {
 impl Histogram {
     /// Counts one.
     pub fn note(&self, took: Duration) {
-        let micros = took.as_micros() as u64;
+        self.note_micros(took.as_micros() as u64);
+    }
+
+    /// The same without a conversion, for the stages of each request.
+    #[inline]
+    pub fn note_micros(&self, micros: u64) {
         raise(&self.counts[bucket(micros)], 1);
         raise(&self.sum_micros, micros);
     }

@@ -200,10 +200,11 @@ impl Default for ShardMetrics {
 
 impl ShardMetrics {
     /// Records the duration of a request stage of this API.
-    pub fn took(&self, api: i16, stage: Stage, time: Duration) {
+    #[inline]
+    pub fn took(&self, api: i16, stage: Stage, micros: u64) {
         // APIs between nodes are not counted.
         if let Some(at) = wire::apis::position(api) {
-            self.requests[at][stage as usize].note(time);
+            self.requests[at][stage as usize].note_micros(micros);
         }
     }
 

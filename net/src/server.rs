@@ -291,13 +291,17 @@ impl<E: NetEnv> Connection<E> {
             inbox.limit(authentication.frame_bytes_max(bytes_max));
             inbox.expect_bare_tokens(authentication.expects_bare_token());
             self.admit().await?;
-            let (frame, mut arrival) =
-                self.next_frame(&mut inbox, stopping.as_mut()).await.map_err(|end| match end {
+            let mut arrival = None;
+            let frame = self
+                .next_frame(&mut inbox, stopping.as_mut(), &mut arrival)
+                .await
+                .map_err(|end| match end {
                     End::Frame(InboxError::TooLarge { len, .. }) if self.is_stranger.get() => {
                         End::Stranger(len)
                     }
                     end => end,
                 })?;
+            let arrival = arrival.as_mut().expect("a frame has been timed");
             let frame = pipeline::with_valid_client_id(&authentication, frame);
             let Some(frame) = self.authenticate(&mut authentication, frame, &mut inbox).await?
             else {
@@ -308,7 +312,7 @@ impl<E: NetEnv> Connection<E> {
                 return Err(End::Misplaced);
             }
             if let Some(to) = self.better_shard(&mut affinity, &frame) {
-                self.await_answers(self.started.value(), &mut arrival).await?;
+                self.await_answers(self.started.value(), arrival).await?;
                 if let Some(detached) = Box::pin(self.detach_for(to.0)).await {
                     self.move_to(to, detached, authentication, inbox.arrived_from(&frame));
                     return Ok(());
@@ -377,8 +381,9 @@ impl<E: NetEnv> Connection<E> {
         &self,
         inbox: &mut Inbox,
         mut stopping: Pin<&mut impl Future<Output = End>>,
-    ) -> Result<(Frame, Trace), End> {
-        let (mut begun, mut overdraft, mut arrival, mut has_read) = (None, None, None, false);
+        arrival: &mut Option<Trace>,
+    ) -> Result<Frame, End> {
+        let (mut begun, mut overdraft, mut has_read) = (None, None, false);
         let mut frame = loop {
             if let Some(frame) = inbox.take()? {
                 break frame;
@@ -387,7 +392,7 @@ impl<E: NetEnv> Connection<E> {
                 let now = self.shard.env().now();
                 self.times.active.set(now);
                 begun.get_or_insert(now);
-                self.time_arrival(&mut arrival, has_read, now);
+                self.time_arrival(arrival, has_read, now);
             }
             let growth = inbox.growth();
             if growth > 0 && overdraft.is_none() && !self.has_room(growth) {
@@ -414,8 +419,8 @@ impl<E: NetEnv> Connection<E> {
         }
         let now = self.shard.env().now();
         self.times.arrived(now);
-        self.time_arrival(&mut arrival, has_read, now);
-        Ok((frame, arrival.expect("it has just been timed")))
+        self.time_arrival(arrival, has_read, now);
+        Ok(frame)
     }
 
     /// Whether a large request may grow by `bytes`. A follower's always may: the others may be waiting only for

@@ -193,7 +193,7 @@ impl<E: NetEnv> ShardContext<E> {
     /// Records that a request stage of this API lasted from `since` until now. Returns now.
     pub fn took(&self, api: i16, stage: Stage, since: Instant) -> Instant {
         let now = self.env().now();
-        self.metrics().took(api, stage, now.since(since));
+        self.metrics().took(api, stage, now.nanos().saturating_sub(since.nanos()) / 1_000);
         now
     }
 

@@ -194,7 +194,7 @@ impl<E: NetEnv> Connection<E> {
         &self,
         authentication: &Authentication,
         frame: &Frame,
-        arrival: Trace,
+        arrival: &Trace,
     ) -> Result<Box<Started<E>>, End> {
         let (client, expires_at) = (authentication.client(), authentication.expires_at());
         let (shard, received_at) = (&self.shard, self.times.asked.get());
@@ -257,7 +257,8 @@ impl<E: NetEnv> Connection<E> {
             started.since = shard.took(key, Stage::Local, received_at);
         }
         stage.lap(Cause::Handler, started.since);
-        started.timed = self.timed((&header, client), arrival, &stage, counts);
+        started.timed.counts = counts;
+        self.end_start((&header, client), (arrival, &stage), &mut started.timed);
         Ok(started)
     }
 
@@ -397,31 +398,28 @@ impl<E: NetEnv> Connection<E> {
                 self.check_session(expires_at)?;
             }
             let mut stage = self.timing.begin_turn(timed);
-            let response = match std::mem::take(pending) {
-                Pending::Nothing | Pending::Produce(..) => unreachable!("it has been answered"),
-                Pending::Fetch(mut fetch, _held, client) => {
-                    if let Some(at) = expires_at {
-                        fetch.limit_wait(at.after(EXPIRED_WAIT_MAX).since(shard.env().now()));
-                    }
-                    let finish = pin!(fetch.serve(
-                        shard,
-                        &client,
-                        &self.account,
-                        &self.left,
-                        &self.view,
-                        &mut stage
-                    ));
-                    Some(self.shard.metered(quotas.time(), finish).await)
+            let response = if let Pending::Fetch(fetch, _held, client) = pending {
+                if let Some(at) = expires_at {
+                    fetch.limit_wait(at.after(EXPIRED_WAIT_MAX).since(shard.env().now()));
                 }
-                Pending::Replica(request) => Some(request.finish(shard).await),
-                Pending::Other(frame, client) => {
-                    // Boxed, or the state of all other APIs would be part of every connection.
-                    let mut handle =
-                        self.handle_lossily(&client, frame, expires_at, &mut stage).boxed_local();
-                    since = shard.took(key, Stage::Local, since);
-                    self.shard.metered(quotas.time(), handle.as_mut()).await?
+                let (account, left, view) = (&self.account, &self.left, &self.view);
+                let finish = pin!(fetch.serve(shard, client, account, left, view, &mut stage));
+                Some(self.shard.metered(quotas.time(), finish).await)
+            } else {
+                match std::mem::take(pending) {
+                    Pending::Replica(request) => Some(request.finish(shard).await),
+                    Pending::Other(frame, client) => {
+                        // Boxed, or the state of all other APIs would be part of every connection.
+                        let mut handle = self
+                            .handle_lossily(&client, frame, expires_at, &mut stage)
+                            .boxed_local();
+                        since = shard.took(key, Stage::Local, since);
+                        self.shard.metered(quotas.time(), handle.as_mut()).await?
+                    }
+                    _ => unreachable!("the others have been answered"),
                 }
             };
+            *pending = Pending::Nothing;
             if let Some(response) = response.as_ref().filter(|response| !self.takes(response.len()))
             {
                 return Err(End::NoRoom(response.len()));

@@ -139,25 +139,20 @@ impl<E: NetEnv> Connection<E> {
         Ok(())
     }
 
-    /// Joins a request's arrival and the reader's stage.
+    /// Joins a request's arrival and the reader's stage. `timed` has its counts.
     #[inline]
-    pub(super) fn timed(
+    pub(super) fn end_start(
         &self,
         (header, client): (&RequestHeader<'_>, &Client),
-        mut arrival: Trace,
-        stage: &Trace,
-        counts: ClientCounts,
-    ) -> Timed {
+        (arrival, stage): (&Trace, &Trace),
+        timed: &mut Timed,
+    ) {
         self.timing.on_held(&stage.spent);
-        arrival.append(stage);
-        let is_client = !self.is_peer.get() && !self.is_stranger.get();
-        let tally = is_client.then(|| self.tally_of(client, header.client_id.unwrap_or_default()));
-        Timed {
-            trace: arrival,
-            written: self.timing.written.get(),
-            tally,
-            counts,
-            pause: Duration::ZERO,
+        timed.trace = *arrival;
+        timed.trace.append(stage);
+        timed.written = self.timing.written.get();
+        if !self.is_peer.get() && !self.is_stranger.get() {
+            timed.tally = Some(self.tally_of(client, header.client_id.unwrap_or_default()));
         }
     }
 

@@ -239,11 +239,15 @@ impl Account {
 
 impl Held {
     /// Changes the held amount to `bytes`.
+    #[inline]
     pub fn resize(&mut self, bytes: usize) {
-        let account = &*self.account;
-        if bytes == self.bytes.count() {
-            return;
+        if bytes != self.bytes.count() {
+            self.change_to(bytes);
         }
+    }
+
+    fn change_to(&mut self, bytes: usize) {
+        let account = &*self.account;
         // Wraps on the way down; the sum is never negative.
         account.own.fetch_add(bytes.wrapping_sub(self.bytes.count()), Ordering::Relaxed);
         let user = account.user.get();

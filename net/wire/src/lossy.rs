@@ -104,10 +104,8 @@ static SHAPES: &[(i16, Shape)] = shapes![
 pub fn with_valid_client_id(frame: &[u8]) -> Option<Vec<u8>> {
     let mut reader = Reader::new(frame);
     let fixed = reader.take(CLIENT_ID_AT).ok()?;
-    let id = reader
-        .string_bytes(false)
-        .ok()?
-        .filter(|id| !id.is_ascii() && str::from_utf8(id).is_err())?;
+    let len = usize::try_from(reader.i16().ok()?).ok()?;
+    let id = reader.take(len).ok().filter(|id| !id.is_ascii() && str::from_utf8(id).is_err())?;
     // It must not grow: that would leave a copy of a password behind.
     let mut out = Writer::default();
     out.bytes.reserve_exact(frame.len() + 2 * id.len());

@@ -737,7 +737,7 @@ async fn await_ticket<E: NetEnv>(
         }
         ticket.done().await
     };
-    let done = in_time(cx, deadline, both).await;
+    let done = in_time(cx, deadline, std::pin::pin!(both)).await;
     waited(match is_written {
         true => holder_of(partitions, id, ticket.appended.end),
         false => cx.disk_of(id),

@@ -89,8 +89,11 @@ mod tests {
     use super::*;
     use crate::admin::DirProgress;
 
-    /// The findings of brokers 1, 2 … Each has the percent of its disk if that works, and those of its followers.
-    fn kinds(brokers: &[(Option<u64>, &[(i32, u64)])]) -> String {
+    /// The percent of its disk if that works, and those of its followers.
+    type Broker = (Option<u64>, &'static [(i32, u64)]);
+
+    /// The findings of brokers 1, 2 …
+    fn kinds(brokers: &[Broker]) -> String {
         let all = brokers.iter().map(|(disk, followers)| {
             let (appended_rate, late_percent) = (disk.is_some().into(), disk.unwrap_or(0));
             Ok(Healing {
@@ -104,7 +107,7 @@ mod tests {
             .join(" ")
     }
 
-    const CALM: (Option<u64>, &[(i32, u64)]) = (Some(0), &[]);
+    const CALM: Broker = (Some(0), &[]);
 
     #[test]
     fn the_finding_is_on_the_broker_that_is_the_cause() {
