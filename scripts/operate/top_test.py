@@ -25,7 +25,7 @@ from console_truth import shoot, visit
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from nodes import Cluster, kinds, run, until
 
-HOSTILE = "<img src=x onerror=alert(1)>\x1b[2J\n\"'"
+HOSTILE = "<img src=x onerror=alert(1)>\x1b[2J\u202e\n\"'"
 
 
 @contextlib.contextmanager
@@ -69,6 +69,18 @@ def producing(bootstrap, client_id, topic, partition, size=100, **settings):
         producer.produce(topic, bytes(size), partition=partition)
         assert producer.flush(90) == 0
         time.sleep(0.02)
+    return repeating(step)
+
+
+def streaming(bootstrap, topic, acks):
+    """A client that writes to all partitions without a pause, so that some batch is always on its way."""
+    producer = Producer({"bootstrap.servers": bootstrap, "client.id": "stream", "acks": acks, "linger.ms": 0, "log_level": 0})
+
+    def step():
+        for partition in range(3):
+            producer.produce(topic, b"x", partition=partition)
+        producer.poll(0)
+        time.sleep(0.001)
     return repeating(step)
 
 
@@ -159,7 +171,7 @@ def trial_busiest():
             assert 200_000 < partitions[0]["bytes_in"] / partitions[0]["records_in"] < 200_500, partitions
             text = cluster.run("top", "--once")
             print(text)
-            assert "bulk-import" in text and "<img src=x" in text and "\x1b" not in text
+            assert "bulk-import" in text and "<img src=x" in text and not re.search("[\x1b\u202e]", text)
             assert len(cluster.json("top", "-n", 1)["clients"]) == 1
             tab.screen(1280, 900)
             page = visit(cluster, tab, "/top")
@@ -190,6 +202,18 @@ def trial_follower():
                 assert "follower 3: " in visit(cluster, tab, "/top")
                 shoot(tab, "top-follower")
             findings(cluster)
+
+
+def trial_paused_leader():
+    with Cluster(3, {"shards": 2}) as cluster:
+        process = cluster[3].process
+        create(cluster)
+        with (streaming(cluster.bootstrap, "orders", "all"), streaming(cluster.bootstrap, "orders", 0),
+              pausing(lambda: process.send_signal(signal.SIGSTOP), lambda: process.send_signal(signal.SIGCONT))):
+            time.sleep(25)
+            findings(cluster, ("follower-slow", 3))
+            ratios = gauge(cluster[3], ("ringbolt_follower_late_ratio{", "ringbolt_log_dir_late_ratio{"))
+            assert len(ratios) == 3 and max(ratios) < 0.1, f"the paused broker blames others: {ratios}"
 
 
 def trial_disk():
@@ -315,6 +339,6 @@ def trial_calm():
 
 
 if __name__ == "__main__":
-    for trial in sys.argv[1:] or ["busiest", "follower", "quota", "shard", "reader", "rights"]:
+    for trial in sys.argv[1:] or ["busiest", "follower", "paused_leader", "quota", "shard", "reader", "rights"]:
         globals()[f"trial_{trial}"]()
         print("ok", trial, flush=True)

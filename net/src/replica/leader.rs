@@ -37,7 +37,6 @@ use crate::broker::routes::Use;
 use crate::broker::shard::ready_set::{RESCAN_EVERY, ReadySet, Urgency, Watcher};
 use crate::broker::shard::{Shard, handover};
 use crate::env::NetEnv;
-use crate::top::Cause;
 
 /// How long a new high watermark waits for batches to travel with, at most twice. No client waits for it: a follower needs
 /// it for retention, compaction and a later leadership. Streams with 40 batches a second never send it alone.
@@ -233,8 +232,7 @@ pub(crate) fn validate<E: NetEnv>(
     fetches: &[ReplicaFetch],
 ) -> Vec<Result<LogMatch, FetchFault>> {
     let (image, now) = (shard.image(), shard.env().now());
-    // A promise may have come while this shard was busy.
-    let promised_by = shard.env().busy_since(now);
+    shard.top.lateness.borrow_mut().on_stalled(shard.env().stalled(now), now);
     let validate = |fetch: &ReplicaFetch| {
         let known = image.broker(fetch.replica).map(|broker| broker.epoch);
         // It belongs to a copy of this cluster that advertises this broker's address.
@@ -245,8 +243,7 @@ pub(crate) fn validate<E: NetEnv>(
         }
         let partition = shard.partitions().opened(fetch.part.id).ok_or(FetchFault::NotLeader)?;
         if let Some(since) = partition.behind_since(fetch.replica) {
-            let follower = Cause::Follower(fetch.replica);
-            shard.top.lateness.borrow_mut().on_wait(follower, since, promised_by);
+            shard.top.lateness.borrow_mut().on_behind(fetch.replica, since, now);
         }
         partition.on_replica_fetch(fetch)
     };

@@ -2,9 +2,10 @@
 //!
 //! One stall says little, and is over when an operator looks. So the figure is the part that three of the last six windows reach.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use engine::ids::BrokerId;
 use engine::time::Instant;
 
 use super::trace::Cause;
@@ -15,6 +16,8 @@ const LATE_MIN: Duration = Duration::from_millis(100);
 const WINDOW: Duration = Duration::from_secs(5);
 const WINDOWS: u32 = 6;
 const LATE_WINDOWS_MIN: usize = 3;
+/// So many of the shard's own stalls are remembered.
+const STALLS_MAX: usize = 16;
 
 struct Late {
     /// The end of the counted time. The waits of many batches overlap.
@@ -24,9 +27,35 @@ struct Late {
 
 /// The followers and disks that one shard has found late.
 #[derive(Default)]
-pub(crate) struct Lateness(BTreeMap<Cause, Late>);
+pub(crate) struct Lateness {
+    late: BTreeMap<Cause, Late>,
+    /// The running total of the shard's own stalls.
+    stalled: Duration,
+    /// The last of them, each with the time at which it was noticed.
+    stalls: VecDeque<(Instant, Duration)>,
+}
 
 impl Lateness {
+    /// Takes the running total of the shard's own [stalls](engine::env::Env::stalled).
+    #[inline]
+    pub(crate) fn on_stalled(&mut self, total: Duration, now: Instant) {
+        if total > self.stalled {
+            if self.stalls.len() == STALLS_MAX {
+                self.stalls.pop_front();
+            }
+            self.stalls.push_back((now, total - std::mem::replace(&mut self.stalled, total)));
+        }
+    }
+
+    /// Notes that a follower has lacked records in this time. It cannot have got them while the shard itself has stalled.
+    #[inline]
+    pub(crate) fn on_behind(&mut self, follower: BrokerId, from: Instant, to: Instant) {
+        if to >= from.after(LATE_MIN) {
+            let own = self.stalls.iter().filter(|(at, _)| *at > from).map(|(_, length)| *length);
+            self.on_wait(Cause::Follower(follower), from.after(own.sum()), to);
+        }
+    }
+
     /// Notes that a batch has waited for a follower or a disk in this time.
     #[inline]
     pub(crate) fn on_wait(&mut self, cause: Cause, from: Instant, to: Instant) {
@@ -38,7 +67,7 @@ impl Lateness {
     #[cold]
     fn count(&mut self, cause: Cause, from: Instant, to: Instant) {
         let new = || Late { until: from, windows: Windows::new(WINDOW) };
-        let late = self.0.entry(cause).or_insert_with(new);
+        let late = self.late.entry(cause).or_insert_with(new);
         if let Some(sum) = late.windows.at(to) {
             *sum += to.since(late.until.max(from));
         }
@@ -47,13 +76,13 @@ impl Lateness {
 
     /// The percentage of each one that is late. It forgets those that have not been for all windows.
     pub(crate) fn percents(&mut self, now: Instant) -> Vec<(Cause, u8)> {
-        self.0.retain(|_, late| now.since(late.until) < WINDOW * (WINDOWS + 1));
+        self.late.retain(|_, late| now.since(late.until) < WINDOW * (WINDOWS + 1));
         let percent = |(cause, late): (&Cause, &Late)| {
             let mut sums = Vec::from_iter(late.windows.before(now, WINDOWS));
             sums.sort_unstable();
             let sum = sums.into_iter().nth_back(LATE_WINDOWS_MIN - 1)?;
             Some((*cause, (100 * sum.as_micros() / WINDOW.as_micros()).min(100) as u8))
         };
-        self.0.iter().filter_map(percent).filter(|(_, percent)| *percent > 0).collect()
+        self.late.iter().filter_map(percent).filter(|(_, percent)| *percent > 0).collect()
     }
 }

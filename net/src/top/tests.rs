@@ -215,3 +215,21 @@ fn neither_short_waits_nor_one_stall_are_lateness() {
     assert_eq!(percents((0..300).map(|n| (n * 100, 99))), []);
     assert_eq!(percents([(8_000, 9_000)]), []);
 }
+
+#[test]
+fn a_leader_that_pauses_blames_no_follower_for_that() {
+    let percents = |stalled_millis: u64| {
+        let mut lateness = Lateness::default();
+        for second in 0..30 {
+            let (from, total) =
+                (second * 1_000, Duration::from_millis(stalled_millis * (second + 1)));
+            // The promise comes some turns after the stall.
+            lateness.on_stalled(total, at(from + 500));
+            lateness.on_stalled(total, at(from + 510));
+            lateness.on_behind(BrokerId(3), at(from), at(from + 510));
+        }
+        lateness.percents(at(30_000))
+    };
+    assert_eq!(percents(460), []);
+    assert_eq!(percents(30), [(FOLLOWER, 48)]);
+}

@@ -645,6 +645,7 @@ fn append<E: NetEnv>(
     };
     let ticket =
         ticket.map_err(|refused| on_refused(partitions, partition, call.tenant, refused))?;
+    partitions.cx.env().look_up_at(now.after(STOP_UNNOTICED_MAX));
     partitions.work.on_step(part.id, batch.bytes().len());
     if !ticket.appended.duplicate {
         let records_in = ticket.appended.end.value() - ticket.appended.base.value();
@@ -714,7 +715,6 @@ async fn await_ticket<E: NetEnv>(
     trace: &mut Trace,
 ) -> Result<(), Failure> {
     let (cx, begun, mut is_written) = (&partitions.cx, trace.at(), false);
-    cx.env().look_up_at(begun.after(STOP_UNNOTICED_MAX));
     let mut stalled = cx.env().stalled(begun);
     let mut waited = |cause| {
         let (from, now) = (trace.at(), cx.env().now());
