@@ -332,7 +332,7 @@ pub struct Turn {
     /// Time per stage inside the broker, if it reports that.
     #[serde(default)]
     pub stages: Vec<StageTime>,
-    /// The causes of the latencies at the fixed rate, if the brokers tell them.
+    /// The causes of the latencies at the fixed rate or the peak, if the brokers tell them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub composition: Vec<RangeTime>,
     /// From due (at the maximum: sent) to acknowledged.

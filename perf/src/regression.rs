@@ -20,6 +20,7 @@ use crate::row;
 use crate::summary::{Cell, cells};
 use crate::tables::find;
 use crate::units;
+use crate::warnings::worst_disturbance;
 
 /// Growth of the processor time for a request that is a regression.
 const GROWTH_MAX: f64 = 0.08;
@@ -47,6 +48,7 @@ pub fn run(args: &Args) -> Result<(), PerfError> {
     };
     let header = ["load", "before", "after", "processor time", "records/s", "p50", "p99"];
     Report::print(title, &header, comparison.rows.clone());
+    comparison.cautions.iter().for_each(|it| println!("caution: {it}"));
     comparison.unchecked.iter().for_each(|it| println!("not compared: {it}"));
     comparison.doubts.iter().for_each(|it| println!("inconclusive: {it}"));
     println!("{}", comparison.verdict()?);
@@ -62,8 +64,10 @@ struct Comparison {
     cost: Option<f64>,
     /// The figures that are worse beyond noise.
     regressions: Vec<String>,
-    /// The figures that are worse by their margin, but not in enough of the turns.
+    /// The figures that are worse by their margin, but not in enough of the turns; and those of a degraded cluster.
     doubts: Vec<String>,
+    /// The warnings of the runs that bear on the compared figures.
+    cautions: Vec<String>,
     /// The figures that cannot be compared, and why.
     unchecked: Vec<String>,
 }
@@ -90,9 +94,17 @@ fn change(metric: Metric, was: &Figure, is: &Figure) -> Change {
 
 fn compare(before: &Recording, after: &Recording) -> Result<Comparison, PerfError> {
     if before.load != after.load {
-        return Err(PerfError::Usage("the two runs wrote different records".into()));
+        return Err(PerfError::Usage(
+            "the two runs have different loads: see `load` in their files".into(),
+        ));
     }
+    let (mut all, mut costs) = (Comparison::default(), Vec::new());
     for (which, run) in [("earlier", before), ("later", after)] {
+        if worst_disturbance(run).is_noisy() {
+            all.cautions.push(format!("the {which} run is NOISY"));
+        }
+        let cold = run.systems.iter().filter(|it| !run.is_warm(&it.name));
+        all.cautions.extend(cold.map(|it| format!("{} is NOT WARM in the {which} run", it.name)));
         if let Some(why) = &run.failure {
             return Err(PerfError::Usage(format!("the {which} run is incomplete: {why}")));
         }
@@ -102,7 +114,6 @@ fn compare(before: &Recording, after: &Recording) -> Result<Comparison, PerfErro
         false => |cell| Some(cell.broker_micros()?.median),
     };
     let (before, after) = (cells(before)?, cells(after)?);
-    let (mut all, mut costs) = (Comparison::default(), Vec::new());
     for old in &before {
         let name = format!("{}, {}, {}", old.system, label(old.promise), name(old.point));
         let Some(new) = find(&after, old.system, old.promise, old.point) else {
@@ -112,6 +123,12 @@ fn compare(before: &Recording, after: &Recording) -> Result<Comparison, PerfErro
             continue;
         };
         let both = [old, new];
+        for (which, cell) in ["earlier", "later"].into_iter().zip(both) {
+            // A cluster that lacks a replica has less to do.
+            let said = if cell.is_degraded() { &mut all.doubts } else { &mut all.cautions };
+            let marks = Some(cell.marks()).filter(|it| !it.is_empty());
+            said.extend(marks.map(|marks| format!("{name} is{marks} in the {which} run")));
+        }
         let ratio = |[was, is]: [Option<f64>; 2]| Some(is? / was?);
         let changed = |metric: Metric| ratio(both.map(|cell| Some(metric.of(cell)?.value)));
         let [was, is] = both.map(|cell| cost(cell).map_or("–".into(), units::three_digits));
@@ -176,7 +193,7 @@ impl Comparison {
         let verdict = match (&self.doubts[..], &self.unchecked[..]) {
             ([], []) => "no regression",
             ([], _) => "no regression in what was compared",
-            _ => "INCONCLUSIVE, so measure again on a quieter machine",
+            _ => "INCONCLUSIVE, so measure again on a quiet machine and a whole cluster",
         };
         Ok(cost.map_or(verdict.into(), |cost| format!("{verdict}: {cost}")))
     }
@@ -249,6 +266,18 @@ mod tests {
                 .ends_with("2,000 records/s to 1,000 records/s")
         );
         assert_eq!(verdict(&at(1e3), &at(2e3)), Ok("no regression in what was compared".into()));
+    }
+
+    #[test]
+    fn a_degraded_run_does_not_pass() {
+        let whole = fixed("a", "acks=1", 1.0, 2.0);
+        let degraded = Turn { degraded: Some("broker 3 is down".into()), ..whole.clone() };
+        let comparison = compare(&run([whole]), &run([degraded])).unwrap();
+        assert_eq!(
+            comparison.doubts,
+            ["a, acks=1 unsynced, equal rate is DEGRADED in the later run"]
+        );
+        assert!(comparison.verdict().unwrap().starts_with("INCONCLUSIVE"));
     }
 
     #[test]

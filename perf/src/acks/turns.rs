@@ -85,9 +85,9 @@ impl Bench {
         let consume = consume && topic::is_readable(&client);
         let run = || {
             let measure = |begin: &dyn Fn()| self.measure(load, plan, &topics, consume, begin);
-            let (measured, composition) = match (plan.point, plan.promise.acks) {
-                (Point::Equal, acks) if acks != Acks::None => {
-                    composition::during(system.admin(), (acks, load.warm_up), measure)
+            let (measured, composition) = match plan.point {
+                Point::Equal | Point::Max => {
+                    composition::during(system.admin(), (plan.promise.acks, load.warm_up), measure)
                 }
                 _ => (measure(&|| ()), Vec::new()),
             };

@@ -4,17 +4,21 @@ use std::collections::BTreeMap;
 
 use super::words::{list, modes};
 use crate::acks::promise::label;
-use crate::recording::{Point, Recording, SystemFacts};
+use crate::recording::{Point, Recording, SystemFacts, WorkerTurn};
 use crate::summary::{Cell, device_limit};
 use crate::tables::{bounds, find};
 
 /// A resource counts as full from this share of its capacity.
 const FULL: f64 = 0.85;
+/// A quota is the limit if it has taken this part of the requests' time in the brokers.
+const THROTTLED_SHARE_MIN: f64 = 0.25;
 /// A peak further above a disk's own speed went to the page cache, so the disk did not hold it back.
 const DISK_SHARE_MAX: f64 = 1.2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Resource {
+    Quota,
+    OtherPrograms,
     LoadGenerator,
     Disks,
     BrokersNetwork,
@@ -26,6 +30,10 @@ enum Resource {
 impl Resource {
     fn name(self) -> &'static str {
         match self {
+            Resource::Quota => "a quota",
+            Resource::OtherPrograms => {
+                "an unknown resource, since other programs kept the load's machine busy"
+            }
             Resource::LoadGenerator => "the load generator's CPU time",
             Resource::Disks => "the disks",
             Resource::BrokersNetwork => "the network between the brokers",
@@ -99,15 +107,31 @@ fn of_system(run: &Recording, cells: &[Cell<'_>], system: &SystemFacts) -> Vec<S
     sentences
 }
 
+/// The part of its requests' time for which the brokers say that a quota has delayed them.
+fn throttled_share(cell: &Cell<'_>) -> f64 {
+    let all = || cell.turns.iter().flat_map(|it| &it.composition).flat_map(|it| &it.micros);
+    let throttled: u64 = all().filter(|(cause, _)| *cause == "quota").map(|(_, it)| it).sum();
+    throttled as f64 / all().map(|(_, it)| it).sum::<u64>().max(1) as f64
+}
+
 /// The resource that limited a peak. A saturated load generator hides the limit of the system.
 fn fullest(cell: &Cell<'_>, shares: &[(Resource, f64)]) -> Option<Resource> {
+    if throttled_share(cell) >= THROTTLED_SHARE_MIN {
+        return Some(Resource::Quota);
+    }
+    // Other programs may have taken only the time that the load has left.
+    let hosts = cell.turns.iter().flat_map(|it| it.workers.iter().chain(&it.shared_machine));
+    let is_crowded = hosts.clone().any(|it| it.machine.is_noisy())
+        && !hosts.clone().any(WorkerTurn::has_saturated_thread);
+    let unless_crowded = |resource| if is_crowded { Resource::OtherPrograms } else { resource };
     if !cell.saturated_hosts().is_empty() {
-        return Some(Resource::LoadGenerator);
+        return Some(unless_crowded(Resource::LoadGenerator));
     }
     let is_full = |(resource, share): &&(Resource, f64)| {
         *share >= FULL && (*resource != Resource::Disks || *share <= DISK_SHARE_MAX)
     };
-    shares.iter().filter(is_full).max_by(|a, b| a.1.total_cmp(&b.1)).map(|(resource, _)| *resource)
+    let (fullest, _) = *shares.iter().filter(is_full).max_by(|a, b| a.1.total_cmp(&b.1))?;
+    Some(if fullest == Resource::SharedCores { unless_crowded(fullest) } else { fullest })
 }
 
 /// The used share of each resource whose capacity is known.

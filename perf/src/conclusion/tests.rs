@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::machine::Disturbance;
+use crate::recording::RangeTime;
 use crate::recording::samples::{fixed, peak, run, tried};
 use crate::recording::{DiskFacts, HostFacts, Layout, NetworkFacts, Turn, WarmUp, WorkerTurn};
 use crate::summary::cells;
@@ -152,6 +153,21 @@ fn the_limit_is_the_resource_that_was_full() {
         by("the load generator's CPU time")
             + " Where the load generator was saturated, a may be faster."
     );
+    let crowded = |run: &mut Recording| {
+        let mut host = machine(0.01, 0.01);
+        host.machine.foreign = 0.98;
+        run.turns[0].workers.push(host);
+    };
+    assert_eq!(
+        limit(&crowded),
+        by("an unknown resource, since other programs kept the load's machine busy")
+    );
+    let throttled = |run: &mut Recording| {
+        let micros = [("quota".into(), 900), ("disk".into(), 100)].into();
+        run.turns[0].composition.push(RangeTime { below_micros: 1_024, requests: 1, micros });
+        crowded(run);
+    };
+    assert_eq!(limit(&throttled), by("a quota"));
     assert_eq!(
         limit(&|_| ()),
         "The run does not show what limited the peak of a with acks=1 unsynced: no measured resource was full, and the \

@@ -10,8 +10,16 @@ use crate::summary::Cell;
 use crate::units;
 
 /// The parts of a bar, in the order of their colours. The last but one has the causes that are not named.
-const PARTS: [&str; 7] =
-    ["disk", "follower", "queue", "handler", "network", "other waits", "outside the broker"];
+const PARTS: [&str; 8] = [
+    "disk",
+    "follower",
+    "queue",
+    "handler",
+    "network",
+    "quota",
+    "other waits",
+    "before and after the broker",
+];
 const OTHER: usize = PARTS.len() - 2;
 const OUTSIDE: usize = PARTS.len() - 1;
 /// A part is named in words from this share on.
@@ -44,7 +52,11 @@ fn parts(cell: &Cell<'_>, percentile: f64) -> Option<Parts> {
 }
 
 fn class(part: usize, of: &str) -> String {
-    if part == OUTSIDE { format!("{of} outside") } else { format!("{of} s{part}") }
+    match part {
+        OTHER => format!("{of} other"),
+        OUTSIDE => format!("{of} outside"),
+        _ => format!("{of} s{part}"),
+    }
 }
 
 /// One bar. The longest one of its group has `most` nanoseconds.
@@ -80,8 +92,9 @@ pub(super) fn section(run: &Recording, cells: &[Cell<'_>]) -> Markup {
         section {
             h2 { "Where the time of an acknowledgement goes" }
             p {
-                "At the fixed rate, as Ringbolt's brokers divide the time of the requests near each percentile. Outside the broker \
-                 is the rest of what the client has measured: its own delays, the network, and the kernel."
+                "At the fixed rate, as Ringbolt's brokers divide the time of the requests near each percentile. The \
+                 rest of the client's figure lies before and after the broker: in the network, and in the client, where a request \
+                 also waits while slow ones ahead of it fill the connection."
                 @if run.systems.iter().any(|it| it.is_running) { " The requests of a cluster's other producers count, too." }
             }
             ul.legend {

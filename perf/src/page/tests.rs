@@ -59,7 +59,7 @@ fn the_median_and_the_p99_each_have_the_causes_of_their_own_requests() {
         RangeTime { below_micros, requests, micros }
     };
     let composition = vec![
-        range(768, 950, [("disk", 600), ("quota", 100)]),
+        range(768, 950, [("disk", 600), ("move", 100)]),
         range(458_752, 50, [("disk", 2_000), ("follower", 440_000)]),
     ];
     let silent = fixed("a", "acks=all", 1.0, 400.0);
@@ -69,8 +69,8 @@ fn the_median_and_the_p99_each_have_the_causes_of_their_own_requests() {
     };
     let told = text(Turn { composition, ..silent.clone() });
     let (median, p99) = told.split_once("<h3>p99").unwrap();
-    assert!(median.contains("· disk 600 µs, outside the broker 30"), "{median}");
+    assert!(median.contains("· disk 600 µs, before and after the broker 30"), "{median}");
     assert!(median.contains(r#"title="other waits 100 µs""#), "{median}");
-    assert!(p99.contains("· follower 398 ms</p>") && !p99.contains("outside"), "{p99}");
+    assert!(p99.contains("· follower 398 ms</p>") && !p99.contains("before and after"), "{p99}");
     assert_eq!(text(silent), "");
 }
