@@ -89,10 +89,13 @@ fn rate(per_second: f64) -> String {
     }
 }
 
+/// A client's text for a cell. It has no character that would turn the rest of the row around.
 fn name(name: &str) -> String {
+    let name = name
+        .replace(|c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'), "\u{fffd}");
     match name.char_indices().nth(NAME_CHARS_MAX) {
         _ if name.is_empty() => "-".into(),
         Some((end, _)) => format!("{}…", &name[..end]),
-        None => name.into(),
+        None => name,
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::{Admin, Backlog, Error, Group, OffsetSpec, ResetTo, SHARE, STREAMS, only};
-use client::admin::{LagEffort, LagTime, LongestLag, TopicPartition};
+use client::admin::{LagEffort, LagTime, LongestLag, TopicPartition, UnknownLag};
 use config::units;
 use config::units::{count, plural};
 use serde_json::{Value, json};
@@ -159,6 +159,16 @@ impl LagTimes {
         LagTimes(backlogs.iter().map(|it| it.id.clone()).zip(times).collect())
     }
 
+    /// Adds the other partitions of the same topics, if they have records. Those may wait, too.
+    fn add_uncommitted(&mut self, admin: &mut Admin) {
+        let names = BTreeSet::from_iter(self.0.keys().map(|id| &id.topic));
+        let all = names.into_iter().filter_map(|name| admin.topic(name).ok());
+        let others = all.flat_map(|it| it.ids()).filter(|id| !self.0.contains_key(id)).collect();
+        self.0.extend(
+            admin.unless_empty(others).into_iter().map(|id| (id, Err(UnknownLag::NoCommit))),
+        );
+    }
+
     /// Adds a partition's lag to its JSON, and returns its cell of the table.
     pub(super) fn of_partition(&self, id: &TopicPartition, value: &mut Value) -> String {
         let time = &self.0[id];
@@ -213,7 +223,8 @@ fn describe(connection: &Connection, admin: &mut Admin, name: &str) -> Outcome {
         end: end.ok(),
         id,
     }));
-    let times = LagTimes::read(admin, &backlogs);
+    let mut times = LagTimes::read(admin, &backlogs);
+    times.add_uncommitted(admin);
     for Backlog { id, from: committed, end } in backlogs {
         let owner = owners.get(&id);
         let lag = end.zip(committed).map(|(end, committed)| end.max(committed) - committed);

@@ -82,7 +82,9 @@ impl Line {
                 let partitions = told.figures.partitions.iter().map(partition_row).collect();
                 let clients =
                     titled(&format!("Busiest clients of the last {span}"), CLIENT_HEADS, clients);
-                let title = format!("Busiest partitions of the last {span}");
+                let title = format!(
+                    "Busiest partitions of the last {span}, in the topics that you may describe"
+                );
                 let tables = (!told.clients_hidden).then_some(clients).into_iter();
                 let tables = tables.chain([titled(&title, PARTITION_HEADS, partitions)]);
                 (json!(told), omissions(&told), Vec::from_iter(tables))

@@ -56,9 +56,7 @@ pub(super) fn uncommitted(
     let committed = BTreeSet::from_iter(lags.iter().map(|it| &it.id));
     let mut others = of_topics(visit, committed.iter().copied());
     others.retain(|id| !committed.contains(id));
-    let [starts, ends] = [OffsetSpec::Earliest, OffsetSpec::Latest]
-        .map(|spec| visit.admin.offsets(&others, spec).unwrap_or_default());
-    others.retain(|id| !matches!((starts.get(id), ends.get(id)), (Some(Ok(start)), Some(Ok(end))) if start >= end));
+    let others = visit.admin.unless_empty(others);
     let assigned = group.iter().flat_map(|it| &it.members).flat_map(|it| &it.assignment);
     assigned.filter(|id| !committed.contains(id)).cloned().chain(others).collect()
 }

@@ -38,7 +38,7 @@ pub(super) fn page(visit: &mut Visit<'_>) -> Result<Page> {
                 (section("Busiest clients", &span, CLIENT_HEADS, clients.collect()))
                 (section("Slowest requests", &kept, REQUEST_HEADS, requests.collect()))
             }
-            (section("Busiest partitions", &span, PARTITION_HEADS, partitions.collect()))
+            (section("Busiest partitions", &format!("{span}, in the topics that you may describe"), PARTITION_HEADS, partitions.collect()))
         }
     };
     Ok(Page { title: "Top".into(), body })

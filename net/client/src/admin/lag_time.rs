@@ -206,6 +206,14 @@ impl Search {
 }
 
 impl Admin {
+    /// Leaves out the partitions that are known to be empty. A group that has no offset in one of the others has an unknown lag.
+    pub fn unless_empty(&mut self, mut ids: Vec<TopicPartition>) -> Vec<TopicPartition> {
+        let [starts, ends] = [super::OffsetSpec::Earliest, super::OffsetSpec::Latest]
+            .map(|spec| self.offsets(&ids, spec).unwrap_or_default());
+        ids.retain(|id| !matches!((starts.get(id), ends.get(id)), (Some(Ok(start)), Some(Ok(end))) if start >= end));
+        ids
+    }
+
     /// The lag in time of each backlog, by this machine's clock.
     pub fn lag_times(&mut self, backlogs: &[Backlog], effort: LagEffort) -> Vec<LagTime> {
         // The ends are known already, so no record in question is younger than this.
