@@ -66,6 +66,7 @@ pub(crate) struct Console {
     traffic: Arc<Mutex<traffic::Traffic>>,
     cluster_traffic: Arc<Mutex<cluster_traffic::ClusterTraffic>>,
     turns: turns::Turns,
+    decoders: Arc<crate::schemas::Places>,
     /// The partition and the offset of each record that the form has just produced.
     produced: once::Submissions<(i32, i64)>,
 }
@@ -97,6 +98,7 @@ impl Console {
             traffic: traffic::record(node, started),
             cluster_traffic: cluster_traffic::record(node, started),
             turns: turns::Turns::default(),
+            decoders: crate::schemas::Places::of_node(node.config.limits.memory_bytes),
             produced: once::Submissions::default(),
         })
     }

@@ -6,23 +6,29 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Instant;
 
 use client::admin::Record;
 
+use places::Place;
+pub(crate) use places::Places;
 pub(crate) use registry::Registry;
-use registry::{Bundle, Format, Lookup};
+use registry::{BUNDLE_BYTES_MAX, Bundle, Format, Lookup};
 use worker::Worker;
 
 #[cfg(feature = "schemas")]
 mod avro;
+mod places;
 #[cfg(feature = "schemas")]
 mod protobuf;
 mod registry;
 pub(crate) mod worker;
 
-/// Beyond this many schemas, a decoder forgets all and begins anew.
+/// Beyond this many schemas, or the bytes of the largest one, a decoder forgets all and begins anew.
 const SCHEMAS_MAX: usize = 1_000;
+/// The bytes of a 64-bit number. From 16,777,216 on, it begins like the id of a schema.
+const NUMBER_BYTES: usize = 8;
 
 /// The name of a schema in its registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,9 +70,19 @@ pub(crate) enum Undecoded {
     /// The bytes may only look as if they had one.
     #[error("the registry has no schema {0}")]
     Unknown(SchemaId),
+    /// A key that may be either.
+    #[error("it may be a plain number, and no subject of this topic's keys has schema {0}")]
+    Ambiguous(SchemaId),
     /// The schema is invalid, or does not fit the bytes.
     #[error("schema {0}: {1}")]
     Invalid(SchemaId, String),
+}
+
+impl Undecoded {
+    /// Whether a key with this outcome is likely to have no schema.
+    pub(crate) fn is_plain_key(&self) -> bool {
+        matches!(self, Undecoded::Unknown(_) | Undecoded::Ambiguous(_))
+    }
 }
 
 /// The outcome for one key or value; `None`: it names no schema.
@@ -75,60 +91,126 @@ pub(crate) type Decoding = Option<Result<Decoded, Undecoded>>;
 /// Decodes the records of one command or one page, and remembers their schemas.
 pub(crate) struct Decoder {
     registry: Registry,
-    schemas: BTreeMap<SchemaId, Result<Bundle, Undecoded>>,
+    /// By the subject of the records, since each context has its own ids.
+    schemas: BTreeMap<(SchemaId, String), Known>,
+    /// The bytes of their texts.
+    bytes: usize,
     /// After one failure of the registry, no further record waits for it.
     outage: Option<Undecoded>,
+    places: Arc<Places>,
     worker: Worker,
+    /// It is taken for the first schema, and given up after the worker has ended.
+    place: Option<Place>,
+}
+
+/// The registry's answers about one id.
+struct Known {
+    /// Its number for the worker.
+    number: usize,
+    bundle: Result<Bundle, Undecoded>,
+    /// Whether it is registered for the topic's keys, once that was asked.
+    is_of_keys: Option<bool>,
 }
 
 impl Decoder {
-    pub(crate) fn new(registry: Registry) -> Decoder {
-        Decoder { registry, schemas: BTreeMap::new(), outage: None, worker: Worker::default() }
+    pub(crate) fn new(registry: Registry, places: Arc<Places>) -> Decoder {
+        let (schemas, worker) = (BTreeMap::new(), Worker::new(places.worker_bytes));
+        Decoder { registry, schemas, bytes: 0, outage: None, places, worker, place: None }
     }
 
-    pub(crate) fn key(&mut self, record: &Record) -> Decoding {
-        let (id, payload) = framed(record, "__key_schema_id", record.key.as_ref()?)?;
-        Some(self.decode(id, &payload))
+    pub(crate) fn key(&mut self, topic: &str, record: &Record) -> Decoding {
+        const HEADER: &str = "__key_schema_id";
+        let key = record.key.as_ref()?;
+        let (id, payload) = framed(record, HEADER, key)?;
+        let may_be_number = key.len() == NUMBER_BYTES && in_header(record, HEADER).is_none();
+        let name = (id, format!("{topic}-key"));
+        let confirmed = if may_be_number { self.confirm_key(&name, topic) } else { Ok(()) };
+        Some(confirmed.and_then(|()| self.decode(&name, &payload)))
     }
 
-    pub(crate) fn value(&mut self, record: &Record) -> Decoding {
+    pub(crate) fn value(&mut self, topic: &str, record: &Record) -> Decoding {
         let (id, payload) = framed(record, "__value_schema_id", record.value.as_ref()?)?;
-        Some(self.decode(id, &payload))
+        Some(self.decode(&(id, format!("{topic}-value")), &payload))
     }
 
-    fn decode(&mut self, id: SchemaId, payload: &[u8]) -> Result<Decoded, Undecoded> {
-        if self.registry.deadline.is_some_and(|deadline| Instant::now() > deadline) {
-            let late = || Undecoded::Invalid(id, "the time for this page is over".into());
-            return Err(self.outage.clone().unwrap_or_else(late));
+    /// Fails unless the schema has the subject `TOPIC-key`, or `TOPIC-` and the name of a record.
+    fn confirm_key(&mut self, name: &(SchemaId, String), topic: &str) -> Result<(), Undecoded> {
+        self.look_up(name)?;
+        let known = self.schemas.get_mut(name).expect("it was looked up");
+        if let Err(unknown @ Undecoded::Unknown(_)) = &known.bundle {
+            return Err(unknown.clone());
         }
-        if !self.schemas.contains_key(&id) {
+        if known.is_of_keys.is_none() {
             self.outage.clone().map_or(Ok(()), Err)?;
-            let found = match self.registry.bundle(id) {
-                Ok(bundle) => Ok(bundle),
-                Err(Lookup::Unknown) => Err(Undecoded::Unknown(id)),
-                Err(Lookup::Invalid(why)) => Err(Undecoded::Invalid(id, why)),
+            let subjects = match self.registry.subjects(name.0, &name.1) {
                 Err(Lookup::Failed(why)) => {
                     return Err(self.outage.insert(Undecoded::Registry(why)).clone());
                 }
+                subjects => subjects.unwrap_or_default(),
             };
-            if self.schemas.len() == SCHEMAS_MAX {
-                (self.schemas, self.worker) = Default::default();
-            }
-            self.schemas.insert(id, found);
+            let mut ends =
+                subjects.iter().filter_map(|it| it.strip_prefix(topic)?.strip_prefix('-'));
+            known.is_of_keys = Some(ends.any(|end| end != "value" && !end.contains('-')));
         }
-        let bundle = self.schemas[&id].as_ref().map_err(Clone::clone)?;
+        (known.is_of_keys == Some(true)).then_some(()).ok_or(Undecoded::Ambiguous(name.0))
+    }
+
+    fn look_up(&mut self, name: &(SchemaId, String)) -> Result<(), Undecoded> {
+        let (id, deadline) = (name.0, self.registry.deadline);
+        self.place = self.place.take().or_else(|| self.places.take(deadline));
+        if self.place.is_none() {
+            return Err(Undecoded::Invalid(
+                id,
+                "the node's decoders are busy with other pages".into(),
+            ));
+        }
+        if deadline.is_some_and(|deadline| Instant::now() > deadline) {
+            let late = || Undecoded::Invalid(id, "the time for this page is over".into());
+            return Err(self.outage.clone().unwrap_or_else(late));
+        }
+        if self.schemas.contains_key(name) {
+            return Ok(());
+        }
+        self.outage.clone().map_or(Ok(()), Err)?;
+        let bundle = match self.registry.bundle(id, &name.1) {
+            Ok(bundle) => Ok(bundle),
+            Err(Lookup::Unknown) => Err(Undecoded::Unknown(id)),
+            Err(Lookup::Invalid(why)) => Err(Undecoded::Invalid(id, why)),
+            Err(Lookup::Failed(why)) => {
+                return Err(self.outage.insert(Undecoded::Registry(why)).clone());
+            }
+        };
+        let bytes = bundle.as_ref().map_or(0, Bundle::bytes);
+        if self.schemas.len() == SCHEMAS_MAX || self.bytes + bytes > BUNDLE_BYTES_MAX {
+            (self.schemas, self.bytes) = Default::default();
+            self.worker = Worker::new(self.places.worker_bytes);
+        }
+        self.bytes += bytes;
+        let known = Known { number: self.schemas.len(), bundle, is_of_keys: None };
+        self.schemas.insert(name.clone(), known);
+        Ok(())
+    }
+
+    fn decode(&mut self, name: &(SchemaId, String), payload: &[u8]) -> Result<Decoded, Undecoded> {
+        self.look_up(name)?;
+        let (id, known) = (name.0, &self.schemas[name]);
+        let bundle = known.bundle.as_ref().map_err(Clone::clone)?;
         let json = match bundle.format {
             Format::Json => checked_json(payload),
-            _ => self.worker.decode((id, bundle), payload),
+            _ => self.worker.decode((known.number, bundle), payload),
         };
         let json = json.map_err(|why| Undecoded::Invalid(id, why))?;
         Ok(Decoded { id, format: bundle.format.name(), json })
     }
 }
 
+fn in_header<'r>(record: &'r Record, header: &str) -> Option<&'r [u8]> {
+    record.headers.iter().rfind(|it| it.0 == header)?.1.as_deref()
+}
+
 /// The schema that a record names for these bytes, and all that follows that name.
 fn framed(record: &Record, header: &str, bytes: &[u8]) -> Option<(SchemaId, Vec<u8>)> {
-    let in_header = record.headers.iter().rfind(|it| it.0 == header).and_then(|it| it.1.as_deref());
+    let in_header = in_header(record, header);
     let (prefix, payload) = in_header.map_or((bytes, &[][..]), |prefix| (prefix, bytes));
     let (id, rest) = match prefix.split_first()? {
         (0, rest) => rest

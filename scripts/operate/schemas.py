@@ -147,6 +147,62 @@ def variants(cluster: Cluster, registry: Registry) -> None:
     ok("texts, built-in imports, ids in headers, a login and a second address work; a refusal commits nothing")
 
 
+def as_confluent_reads(cluster: Cluster, registry: Registry) -> None:
+    def avro(*fields: dict[str, Any], **more: object) -> dict[str, Any]:
+        return {"schema": json.dumps({"type": "record", "name": "Value", "fields": fields, **more})}
+
+    def proto(text: str) -> dict[str, Any]:
+        return {"schemaType": "PROTOBUF", "schema": f'syntax = "proto3"; package p; {text}'}
+
+    def consume(topic: str, *more: object) -> list[Any]:
+        return [json.loads(it) for it in cluster.run("consume", topic, "--schema-registry", registry.url, *more).splitlines()]
+
+    nested = "message In { int32 paid_in = 1; } message Out { int32 paid_out = 1; } message Note { string text = 2; }"
+    entry = "repeated TagsEntry tags = 1; message TagsEntry { option map_entry = true; string key = 1; string value = 2; }"
+    cases: list[tuple[dict[str, Any], bytes, object]] = [
+        (proto(f"message A {{ map<string, string> tags = 1; {nested} }}"), b"\4\0\2\x08\5", {"paid_out": 5}),
+        (proto(f"message A {{ {entry} {nested} }}"), b"\4\0\2\x08\5", {"paid_in": 5}),
+        # These two are counted with the map, and fit only so.
+        (proto(f"message A {{ map<string, string> tags = 1; {nested} }}"), b"\4\0\4\x08\5", {"paid_out": 5}),
+        (proto(f"message A {{ map<string, string> tags = 1; {nested} }}"), b"\4\0\6\x12\1a", {"text": "a"}),
+        (proto("message A { int32 rowid = 1; int32 row_id = 2 [json_name = 'x']; }"), b"\0\x08\1\x10\2", {"rowid": 1, "row_id": 2}),
+        (proto("message A { int32 n = 1 [(unknown.option) = { any: [1] }]; option (other) = 1; }"), b"\0\x08\1", {"n": 1}),
+        (proto('import "google/protobuf/any.proto"; message A { google.protobuf.Any it = 1; }'),
+         b"\0\x0a\x09\x0a\3t/B\x12\2\x08\1", {"it": {"@type": "t/B", "value": "CAE="}}),
+        (proto('import "google/protobuf/any.proto"; message A { google.protobuf.Any it = 1; } message B { int32 n = 1; }'),
+         b"\0\x0a\x0b\x0a\5t/p.B\x12\2\x08\1", {"it": {"@type": "t/p.B", "n": 1}}),
+        (avro({"name": "n", "type": "int", "default": "none", "doc": None}, namespace="shop-eu.public"), b"\2", {"n": 1}),
+        ({"schema": '"bytes"'}, b"\4ab", "BGFi"),
+        ({"schema": '{"type": "bytes", "logicalType": "decimal", "precision": 4, "scale": 2}'}, b"\4\xe2", "12.50"),
+    ]
+    for at, (body, payload, right) in enumerate(cases):
+        send(cluster, f"usual-{at}", framed(registry.register(f"usual-{at}-value", body), payload))
+        assert (said := consume(f"usual-{at}")) == [right], (body, said)
+    ok("nested messages, options, names, defaults and bare bytes are read as Confluent's clients read them")
+
+    number = registry.register("rows-key", {"schema": '"long"'})
+    registry.register("linked-value", avro({"name": "cents", "type": "int"})).update(id=number["id"], context=".linked")
+    send(cluster, "linked", framed(number, b"\2"))
+    registry.refusals = [503, 429]
+    assert consume("linked") == [{"cents": 1}] and not registry.refusals
+    for topic in "rows", "counted":
+        send(cluster, topic, b"text", framed(number, b"\x80\x80\2"))
+    assert consume("rows", "--format", "json")[0]["key"] == 16384
+    assert "key_schema" not in consume("counted", "--format", "json")[0]
+    ok("the subject chooses the context, a refusal is asked again, and a key that may be a number needs its subject")
+
+    chain = registry.register("chain-value", avro({"name": "next", "type": ["null", "Value"]}))
+    for length in 100_000, 100_000, 100_000, 1:
+        send(cluster, "chain", framed(chain, b"\2" * length + b"\0"))
+    said = cluster.run("consume", "chain", "--schema-registry", registry.url, code=1)
+    assert '{"next":{"next":null}}' in said and "3 fields could not be decoded" in said, said[-500:]
+    registry.refusals = [503] * 10
+    page = urllib.request.urlopen(f"{cluster[1].http}/topics/messages?name=linked&value=cents").read().decode()
+    assert "1 record could not be decoded for the search" in page and "status 503" in page, page
+    registry.refusals = []
+    ok("bad records cost only themselves, and a search tells of those that it could not decode")
+
+
 def bad_schemas(cluster: Cluster, registry: Registry) -> None:
     on_disk = cluster.home / "on-disk.proto"
     on_disk.write_text('syntax = "proto3"; message OnDisk { }')
@@ -190,6 +246,7 @@ def main() -> None:
         read(cluster, url)
         if url == registry.url:
             variants(cluster, registry)
+            as_confluent_reads(cluster, registry)
             bad_schemas(cluster, registry)
 
 

@@ -8,7 +8,7 @@ use config::units::plural;
 use serde_json::json;
 
 use super::{Connection, Outcome, output, records};
-use crate::schemas::{Decoded, Decoder, Decoding, Registry, Undecoded};
+use crate::schemas::{Decoded, Decoder, Decoding, Places, Registry, Undecoded};
 
 /// Most different reasons that are printed.
 const REASONS_MAX: usize = 20;
@@ -31,7 +31,7 @@ impl SchemaFlags {
             return Ok(None);
         }
         let registry = Registry::new(self.schema_registry.as_deref(), connection.file())?;
-        let decoder = RefCell::new(Decoder::new(registry));
+        let decoder = RefCell::new(Decoder::new(registry, Places::of_command()));
         Ok(Some(Schemas { decoder, told: RefCell::default(), failures: Cell::new(0) }))
     }
 }
@@ -78,7 +78,7 @@ impl Schemas {
             Err(error @ Undecoded::Registry(_)) => Err(error),
             Err(why) => {
                 // A key is often a plain number, which may begin like the id of a schema.
-                let is_plain = name == "key" && matches!(why, Undecoded::Unknown(_));
+                let is_plain = name == "key" && why.is_plain_key();
                 self.failures.update(|count| count + usize::from(!is_plain));
                 let mut told = self.told.borrow_mut();
                 if told.len() < REASONS_MAX && told.insert(why.clone()) {
@@ -92,7 +92,10 @@ impl Schemas {
             decoded => decoded,
         };
         let mut decoder = self.decoder.borrow_mut();
-        Ok([checked("key", decoder.key(record))?, checked("value", decoder.value(record))?])
+        Ok([
+            checked("key", decoder.key(&id.topic, record))?,
+            checked("value", decoder.value(&id.topic, record))?,
+        ])
     }
 
     /// Fails if anything has stayed undecoded.

@@ -13,7 +13,7 @@ use super::needle::Needle;
 use super::search::{self, Hit, RECORDS_MAX};
 use super::view::{self, Page, count, number};
 use super::{Visit, payload};
-use crate::schemas::{Decoder, Decoding, Registry};
+use crate::schemas::{Decoder, Decoding, Registry, Undecoded};
 
 /// Most partitions in one search. The link to the next page holds an offset for each.
 const PARTITIONS_MAX: i32 = 256;
@@ -100,7 +100,7 @@ fn found(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Markup> 
             (Err(error), ..) | (_, Err(error), _) => errors.push(error.of(id)),
         }
     }
-    let (rows, is_late) = rows(visit, &mut left, backwards, &mut errors);
+    let (rows, is_late, unsearched) = rows(visit, &mut left, backwards, &mut errors);
     let next = left
         .iter()
         .map(|(at, range)| format!("{at}_{}", if backwards { range.end } else { range.start }));
@@ -110,6 +110,7 @@ fn found(visit: &mut Visit<'_>, mut ids: Vec<TopicPartition>) -> Result<Markup> 
         @if is_cut { (view::note("idle", &format!("Partitions {first} to {last} only."), "Name another range to search the others.")) }
         (unreadable(&errors))
         (undecided)
+        (unsearched)
         @if is_at_unused { (view::note("idle", &format!("The search starts at the {from}."), "It does not use the offset or time.")) }
         @if is_beyond && lowest > 0 { (view::note("idle", &format!("No partition reaches offset {}.", count(lowest)), "")) }
         @if is_late { (view::note("idle", "The search is not finished.", html! { a href=(next) { "Search on" } })) }
@@ -170,28 +171,57 @@ pub(super) fn unreadable(errors: &[Error]) -> Markup {
     html! { @if let Some(error) = errors.first() { (view::failed(&format!("{} cannot be read:", units::plural(errors.len(), "partition")), error)) } }
 }
 
-/// One page of the records in `left` that pass the request's filters, and whether the time ran out.
+/// One page of the records in `left` that pass the request's filters; whether the time ran out; and a note on the
+/// records whose JSON could not be searched.
 pub(super) fn rows(
     visit: &mut Visit<'_>,
     left: &mut BTreeMap<i32, Range<i64>>,
     backwards: bool,
     errors: &mut Vec<Error>,
-) -> (Vec<Markup>, bool) {
+) -> (Vec<Markup>, bool, Markup) {
     let name = visit.request.field("name");
-    let (mut deadline, mut is_late) = (None, false);
+    let (mut deadline, mut is_late, mut unsearched) = (None, false, Unsearched::default());
     let mut decoder = decoder(visit).unwrap_or_else(|why| {
         errors.push(Error::Invalid(format!("the schema registry: {why}")));
         None
     });
     let rows = search::page(left, backwards, |partition, window| {
         let id = TopicPartition::new(name, partition);
-        let hits = read((visit, &mut decoder), &id, window, backwards, deadline);
+        let hits = read((visit, &mut decoder, &mut unsearched), &id, window, backwards, deadline);
         // The first window has no deadline, so every page gets ahead.
         deadline.get_or_insert(Instant::now() + SEARCH_TIME);
         is_late |= matches!(hits, Ok(None));
         hits.map_err(|error| errors.push(error.of(id))).ok().flatten()
     });
-    (rows, is_late)
+    (rows, is_late, unsearched.note())
+}
+
+/// The records that a search has passed over, because they could not be decoded.
+#[derive(Default)]
+struct Unsearched {
+    count: usize,
+    first: Option<Undecoded>,
+}
+
+impl Unsearched {
+    /// The JSON of a key or a value, if it has any.
+    fn json(&mut self, decoding: Decoding, is_key: bool) -> Option<String> {
+        match decoding? {
+            Ok(decoded) => return Some(decoded.json),
+            Err(why) if is_key && why.is_plain_key() => {}
+            Err(why) => {
+                self.count += 1;
+                self.first.get_or_insert(why);
+            }
+        }
+        None
+    }
+
+    fn note(&self) -> Markup {
+        let lead =
+            format!("{} could not be decoded for the search:", units::plural(self.count, "record"));
+        html! { @if let Some(why) = &self.first { (view::note("warn", &lead, format!("{why}."))) } }
+    }
 }
 
 /// The decoder of one page, if the node has a registry and the visitor wants no raw format.
@@ -202,12 +232,12 @@ fn decoder(visit: &Visit<'_>) -> std::result::Result<Option<Decoder>, String> {
     }
     let mut registry = Registry::new(url.as_deref(), file.as_deref())?;
     registry.deadline = Some(Instant::now() + DECODING_TIME);
-    Ok(Some(Decoder::new(registry)))
+    Ok(Some(Decoder::new(registry, visit.console.decoders.clone())))
 }
 
 /// The hits in a window, as [`search::page`] wants them; `None`: the time is over.
 fn read(
-    (visit, decoder): (&mut Visit<'_>, &mut Option<Decoder>),
+    (visit, decoder, unsearched): (&mut Visit<'_>, &mut Option<Decoder>, &mut Unsearched),
     id: &TopicPartition,
     mut window: Range<i64>,
     backwards: bool,
@@ -228,24 +258,26 @@ fn read(
             // Either a quota holds the records back, or compaction has left none.
             return Ok((fetched.end != i64::MAX).then_some(hits));
         }
-        let json = |decoding: Decoding| Some(decoding?.ok()?.json);
         fetched.records.retain(|it| {
             it.offset < window.end
                 && (key.is_empty()
                     || it.key.as_ref().is_some_and(|it| key.is(it, format))
                     || decoder
                         .as_mut()
-                        .and_then(|by| json(by.key(it)))
+                        .and_then(|by| unsearched.json(by.key(&id.topic, it), true))
                         .is_some_and(|it| key.is(it.as_bytes(), format)))
                 && (value.is_empty()
                     || it.value.as_ref().is_some_and(|it| value.is_in(it, format))
                     || decoder
                         .as_mut()
-                        .and_then(|by| json(by.value(it)))
+                        .and_then(|by| unsearched.json(by.value(&id.topic, it), false))
                         .is_some_and(|it| value.is_in(it.as_bytes(), format)))
         });
         let hit = |it: &Record| {
-            let decoded = decoder.as_mut().map(|by| [by.key(it), by.value(it)]).unwrap_or_default();
+            let decoded = decoder
+                .as_mut()
+                .map(|by| [by.key(&id.topic, it), by.value(&id.topic, it)])
+                .unwrap_or_default();
             Hit { offset: it.offset, timestamp: it.timestamp, shown: row(id, it, decoded, format) }
         };
         match backwards {

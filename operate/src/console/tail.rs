@@ -57,7 +57,7 @@ fn newest(visit: &mut Visit<'_>, topic: &Topic) -> Result<Markup> {
         }
     }
     let mut failures = Vec::new();
-    let (rows, _) = messages::rows(visit, &mut unread, true, &mut failures);
+    let (rows, _, unsearched) = messages::rows(visit, &mut unread, true, &mut failures);
     if rows.is_empty() && !failures.is_empty() {
         // Nothing was shown, so the next poll tries the same offsets again.
         cursor.extend(unread.iter().map(|(partition, range)| (*partition, range.start)));
@@ -71,6 +71,7 @@ fn newest(visit: &mut Visit<'_>, topic: &Topic) -> Result<Markup> {
             @if is_cut { (view::note("idle", &format!("Partitions {first} to {last} only."), "Name another range to follow the others.")) }
             (messages::unreadable(&errors))
             (undecided)
+            (unsearched)
         }
         section {
             (messages::legend())

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::{NamesRef, ResolvedSchema};
 use apache_avro::types::Value;
-use apache_avro::{BigDecimal, Schema, util};
+use apache_avro::validator::{self, EnumSymbolNameValidator, RecordFieldNameValidator};
+use apache_avro::validator::{SchemaNameValidator, SchemaNamespaceValidator};
+use apache_avro::{AvroResult, BigDecimal, Schema, util};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::json;
 
@@ -15,14 +17,72 @@ use super::worker::Parser;
 /// The deepest value, of which the main thread's stack takes several times as much.
 const DEPTH_MAX: usize = 400;
 
+/// The attributes that have no part in reading with the writer's schema. Registries do not check them.
+const IGNORED: [&str; 4] = ["default", "doc", "aliases", "order"];
+
+/// Takes any name, such as a namespace that Debezium has made of a topic prefix with a hyphen.
+struct AnyName;
+
+impl SchemaNameValidator for AnyName {
+    fn validate(&self, name: &str) -> AvroResult<usize> {
+        Ok(name.rfind('.').map_or(0, |at| at + 1))
+    }
+}
+
+impl SchemaNamespaceValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl RecordFieldNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl EnumSymbolNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+/// Sets the library up for this process. Only the first call has an effect.
+fn configure() {
+    util::max_decode_recursion_depth(DEPTH_MAX);
+    _ = validator::set_schema_name_validator(Box::new(AnyName));
+    _ = validator::set_schema_namespace_validator(Box::new(AnyName));
+    _ = validator::set_record_field_name_validator(Box::new(AnyName));
+    _ = validator::set_enum_symbol_name_validator(Box::new(AnyName));
+}
+
+fn strip(schema: &mut serde_json::Value) {
+    if let Some(attributes) = schema.as_object_mut() {
+        attributes.retain(|name, _| !IGNORED.contains(&&**name));
+        attributes.values_mut().for_each(strip);
+    }
+    schema.as_array_mut().into_iter().flatten().for_each(strip);
+}
+
+/// Puts Avro's length before bytes. The serializers leave it out if the whole schema is `bytes`.
+fn with_length(bytes: &[u8]) -> Vec<u8> {
+    let mut all = Vec::new();
+    prost_reflect::prost::encoding::encode_varint(2 * bytes.len() as u64, &mut all);
+    [&all, bytes].concat()
+}
+
 /// The schema goes into a record whose first field defines its references, in an array that is always empty. That way
 /// a schema may also be a bare name, or a union of names.
 pub(super) fn compile(bundle: &Bundle) -> Result<Parser, String> {
-    util::max_decode_recursion_depth(DEPTH_MAX);
+    configure();
     let parse = |text: &str| {
-        serde_json::from_str::<serde_json::Value>(text)
-            .map_err(|error| format!("it is no JSON: {error}"))
+        let mut schema =
+            serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))?;
+        strip(&mut schema);
+        Ok::<_, String>(schema)
     };
+    let own = parse(&bundle.text)?;
+    let is_bare = own == "bytes" || own["type"] == "bytes";
     let mut fields = Vec::new();
     for (at, (_, text)) in bundle.references.iter().enumerate() {
         fields.push(json!({ "name": format!("reference{at}"), "type": parse(text)? }));
@@ -30,10 +90,12 @@ pub(super) fn compile(bundle: &Bundle) -> Result<Parser, String> {
     let references = json!({ "type": "record", "name": "RingboltReferences", "fields": fields });
     let whole = json!({ "type": "record", "name": "RingboltRecord", "fields": [
         { "name": "references", "type": { "type": "array", "items": references } },
-        { "name": "value", "type": parse(&bundle.text)? },
+        { "name": "value", "type": own },
     ] });
     let whole = Schema::parse_str(&whole.to_string()).map_err(|error| error.to_string())?;
-    Ok(Box::new(move |mut payload| {
+    Ok(Box::new(move |payload| {
+        let sized = is_bare.then(|| with_length(payload));
+        let mut payload = sized.as_deref().unwrap_or(payload);
         let Schema::Record(record) = &whole else { unreachable!("it was parsed from a record") };
         let schema = &record.fields[1].schema;
         let resolved = ResolvedSchema::new(&whole).map_err(|error| error.to_string())?;

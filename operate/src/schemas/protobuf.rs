@@ -1,15 +1,21 @@
 //! Protobuf in its JSON mapping, with the schema's own field names and with the fields that have their default.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use prost_reflect::prost::encoding::decode_varint;
-use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, SerializeOptions};
+use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage,
+    SerializeOptions,
+};
 use protox::Compiler;
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
 use super::registry::Bundle;
 use super::worker::Parser;
+
+mod lenient;
 
 /// The name of the schema among its imports.
 const ROOT: &str = "ringbolt-schema.proto";
@@ -66,58 +72,120 @@ impl FileResolver for Imports {
         if let Ok(file) = GoogleFileResolver::new().open_file(name) {
             return Ok(file);
         }
-        let Some(text) = self.0.get(name) else {
-            let built_in = BUILT_IN.iter().find(|it| it.0 == name);
-            let (_, package, types) =
-                built_in.ok_or_else(|| protox::Error::file_not_found(name))?;
-            return File::from_source(
-                name,
-                &format!("syntax = \"proto3\"; package {package}; {types}"),
-            );
+        let built_in = || {
+            let (_, package, types) = BUILT_IN.iter().find(|it| it.0 == name)?;
+            Some(format!("syntax = \"proto3\"; package {package}; {types}"))
         };
-        // Clients register a serialized descriptor, and some registries hand it back as it is.
-        let Ok(bytes) = BASE64_STANDARD.decode(text) else { return File::from_source(name, text) };
-        let file = File::decode_file_descriptor_proto(&bytes[..]).map_err(protox::Error::new)?;
-        let mut descriptor = file.file_descriptor_proto().clone();
-        descriptor.name = Some(name.into());
-        Ok(File::from_file_descriptor_proto(descriptor))
+        let text = self.0.get(name).cloned().or_else(built_in);
+        let (mut file, _) = parse(name, &text.ok_or_else(|| protox::Error::file_not_found(name))?)?;
+        lenient::strip(&mut file);
+        Ok(File::from_file_descriptor_proto(file))
     }
+}
+
+/// A file, and whether it has come as text. Clients register a serialized descriptor, and some registries hand it back as it is.
+fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, bool), protox::Error> {
+    let (file, is_text) = match BASE64_STANDARD.decode(text) {
+        Ok(bytes) => {
+            (File::decode_file_descriptor_proto(&bytes[..]).map_err(protox::Error::new)?, false)
+        }
+        Err(_) => (File::from_source(name, text)?, true),
+    };
+    let file =
+        FileDescriptorProto { name: Some(name.into()), ..file.file_descriptor_proto().clone() };
+    Ok((file, is_text))
+}
+
+/// The messages of a schema.
+struct Messages {
+    file: FileDescriptor,
+    /// The full names of the types that the compiler has added for the maps of a text.
+    implied: BTreeSet<String>,
+    /// The same types, in which an `Any` is not opened.
+    closed: DescriptorPool,
 }
 
 pub(super) fn compile(bundle: &Bundle) -> Result<Parser, String> {
     let texts = bundle.references.iter().cloned().chain([(ROOT.into(), bundle.text.clone())]);
     let mut compiler = Compiler::with_file_resolver(Imports(texts.collect()));
     compiler.open_file(ROOT).map_err(|error| error.to_string())?;
-    let file = compiler.descriptor_pool().get_file_by_name(ROOT).ok_or("it is empty")?;
-    let options = SerializeOptions::new()
-        .use_proto_field_name(true)
-        .skip_default_fields(false)
-        .stringify_64_bit_integers(false);
-    Ok(Box::new(move |mut payload| {
-        let kind =
-            message_type(&file, &mut payload).ok_or("the bytes name none of its messages")?;
+    let pool = compiler.descriptor_pool();
+    let file = pool.get_file_by_name(ROOT).ok_or("it is empty")?;
+    let mut implied = BTreeSet::new();
+    if let (declared, true) = parse(ROOT, &bundle.text).map_err(|error| error.to_string())? {
+        find_implied(&declared.message_type, file.messages().collect(), &mut implied);
+    }
+    let (mut files, mut closed) =
+        (Vec::from_iter(pool.file_descriptor_protos().cloned()), DescriptorPool::new());
+    files.iter_mut().for_each(lenient::close_any);
+    closed.add_file_descriptor_protos(files).map_err(|error| error.to_string())?;
+    let messages = Messages { file, implied, closed };
+    Ok(Box::new(move |payload| messages.json(payload)))
+}
+
+/// The parser marks its own entry types at once. The option of one that the text declares is interpreted later.
+fn find_implied(
+    parsed: &[DescriptorProto],
+    kinds: Vec<MessageDescriptor>,
+    all: &mut BTreeSet<String>,
+) {
+    for (parsed, kind) in parsed.iter().zip(kinds) {
+        if parsed.options.as_ref().is_some_and(|it| it.map_entry()) {
+            all.insert(kind.full_name().into());
+        }
+        find_implied(&parsed.nested_type, kind.child_messages().collect(), all);
+    }
+}
+
+impl Messages {
+    fn json(&self, mut payload: &[u8]) -> Result<String, String> {
+        const NONE: &str = "the bytes name none of its messages";
+        let path = take_path(&mut payload).ok_or(NONE)?;
         let unfit = |error: &dyn std::error::Error| format!("the bytes do not fit it: {error}");
-        let message = DynamicMessage::decode(kind, payload).map_err(|error| unfit(&error))?;
-        let mut json = serde_json::Serializer::new(Vec::new());
-        message.serialize_with_options(&mut json, &options).map_err(|error| unfit(&error))?;
-        String::from_utf8(json.into_inner()).map_err(|error| unfit(&error))
-    }))
+        // Confluent's clients count the nested messages as the registry's text has them. Some others count maps, too.
+        let kinds =
+            [false, true].into_iter().filter_map(|counts_maps| self.find(&path, counts_maps));
+        let mut readings = kinds.map(|kind| DynamicMessage::decode(kind, payload));
+        let fits = |it: &Result<DynamicMessage, _>| {
+            it.as_ref().is_ok_and(|it| it.unknown_fields().next().is_none())
+        };
+        let first = readings.next().ok_or(NONE)?;
+        let message = if fits(&first) { first } else { readings.find(fits).unwrap_or(first) };
+        let message = message.map_err(|error| unfit(&error))?;
+        text(&message).or_else(|error| {
+            // An `Any` may hold a type of another schema.
+            let kind = self.closed.get_message_by_name(message.descriptor().full_name());
+            let closed = kind.and_then(|kind| DynamicMessage::decode(kind, payload).ok());
+            closed.and_then(|it| text(&it).ok()).ok_or_else(|| unfit(&error))
+        })
+    }
+
+    fn find(&self, path: &[usize], counts_maps: bool) -> Option<MessageDescriptor> {
+        let is_counted =
+            |it: &MessageDescriptor| counts_maps || !self.implied.contains(it.full_name());
+        let mut kind = self.file.messages().nth(path.first().copied().unwrap_or(0))?;
+        for at in path.iter().skip(1) {
+            let child = kind.child_messages().filter(is_counted).nth(*at);
+            kind = child.filter(|it| !it.is_map_entry())?;
+        }
+        Some(kind)
+    }
+}
+
+fn text(message: &DynamicMessage) -> Result<String, serde_json::Error> {
+    let options =
+        SerializeOptions::new().skip_default_fields(false).stringify_64_bit_integers(false);
+    let mut json = serde_json::Serializer::new(Vec::new());
+    message.serialize_with_options(&mut json, &options)?;
+    Ok(String::from_utf8(json.into_inner()).expect("JSON is text"))
 }
 
 /// Takes the path of the message from the payload: a count and that many indexes, in zigzag encoding. No index stands
 /// for the first message.
-fn message_type(file: &FileDescriptor, payload: &mut &[u8]) -> Option<MessageDescriptor> {
+fn take_path(payload: &mut &[u8]) -> Option<Vec<usize>> {
     let mut number = || {
         let zigzag = decode_varint(payload).ok().filter(|it| it % 2 == 0)?;
         usize::try_from(zigzag / 2).ok()
     };
-    let count = number()?;
-    let mut kind = file.messages().nth(if count == 0 { 0 } else { number()? })?;
-    for _ in 1..count {
-        let at = number()?;
-        // Some serializers count the types that stand for map entries, and others do not.
-        let counted = kind.child_messages().nth(at).filter(|it| !it.is_map_entry());
-        kind = counted.or_else(|| kind.child_messages().filter(|it| !it.is_map_entry()).nth(at))?;
-    }
-    Some(kind)
+    (0..number()?).map(|_| number()).collect()
 }

@@ -9,14 +9,18 @@ use client::admin::read_settings;
 use config::admin::registry_urls;
 use config::properties;
 use security::ureq::Agent;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::SchemaId;
 
 /// The time for one request.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
+/// The pauses before a request is repeated that all servers have put off.
+const PAUSES: [Duration; 3] =
+    [Duration::from_millis(200), Duration::from_millis(600), Duration::from_millis(1_800)];
 /// Most bytes of one schema with all its references, and most references.
-const BUNDLE_BYTES_MAX: usize = 16 << 20;
+pub(super) const BUNDLE_BYTES_MAX: usize = 16 << 20;
 const REFERENCES_MAX: usize = 1_000;
 
 /// The way to a registry.
@@ -56,6 +60,12 @@ pub(super) struct Bundle {
     pub references: Vec<(String, String)>,
 }
 
+impl Bundle {
+    pub(super) fn bytes(&self) -> usize {
+        self.text.len() + self.references.iter().map(|it| it.0.len() + it.1.len()).sum::<usize>()
+    }
+}
+
 /// Why there is no bundle.
 pub(super) enum Lookup {
     /// The registry does not have the schema.
@@ -72,6 +82,11 @@ struct Stored {
     format: Option<Format>,
     schema: String,
     references: Option<Vec<Reference>>,
+}
+
+#[derive(Deserialize)]
+struct Version {
+    subject: String,
 }
 
 #[derive(Deserialize)]
@@ -112,19 +127,22 @@ impl Registry {
         Ok(Registry { servers, authorization: basic.or(bearer), deadline: None })
     }
 
-    pub(super) fn bundle(&mut self, id: SchemaId) -> Result<Bundle, Lookup> {
-        let Stored { format, schema: text, references } = self.get(&match id {
-            SchemaId::Number(_) => format!("schemas/ids/{id}"),
-            SchemaId::Guid(_) => format!("schemas/guids/{id}"),
-        })?;
-        let mut bundle =
-            Bundle { format: format.unwrap_or_default(), text, references: Vec::new() };
+    /// The schema of an id in the records of a `subject`. That chooses the context, which has ids of its own.
+    pub(super) fn bundle(&mut self, id: SchemaId, subject: &str) -> Result<Bundle, Lookup> {
+        let Stored { format, schema: text, references } = match id {
+            SchemaId::Number(_) => self.get_of_subject(&format!("schemas/ids/{id}"), subject)?,
+            SchemaId::Guid(_) => self.get(&format!("schemas/guids/{id}"))?,
+        };
+        let format = format.unwrap_or_default();
+        // JSON is read without its schema.
+        if let Format::Json = format {
+            return Ok(Bundle { format, text: String::new(), references: Vec::new() });
+        }
+        let mut bundle = Bundle { format, text, references: Vec::new() };
         // Depth first: a reference stays on the stack, with its text, until its own are in the bundle.
         let mut stack = Vec::from_iter(references.into_iter().flatten().rev().map(|it| (it, None)));
         let (mut seen, mut bytes) = (Vec::new(), bundle.text.len());
-        while let Some((reference, text)) =
-            stack.pop().filter(|_| !matches!(bundle.format, Format::Json))
-        {
+        while let Some((reference, text)) = stack.pop() {
             if let Some(text) = text {
                 bundle.references.push((reference.name, text));
             } else if !seen.contains(&reference.name) {
@@ -139,6 +157,29 @@ impl Registry {
             }
         }
         Ok(bundle)
+    }
+
+    /// The subjects that have an id, without their contexts.
+    pub(super) fn subjects(&mut self, id: SchemaId, subject: &str) -> Result<Vec<String>, Lookup> {
+        let versions: Vec<Version> =
+            self.get_of_subject(&format!("schemas/ids/{id}/versions"), subject)?;
+        Ok(versions
+            .iter()
+            .filter_map(|it| Some(it.subject.rsplit(':').next()?.to_owned()))
+            .collect())
+    }
+
+    /// Serializers may name their subjects otherwise, and then some registries find nothing under this one.
+    fn get_of_subject<T: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        subject: &str,
+    ) -> Result<T, Lookup> {
+        let subject = String::from_iter(form_urlencoded::byte_serialize(subject.as_bytes()));
+        match self.get(&format!("{path}?subject={subject}")) {
+            Err(Lookup::Unknown) => self.get(path),
+            found => found,
+        }
     }
 
     fn referred(
@@ -164,7 +205,28 @@ impl Registry {
         }
     }
 
-    fn get(&mut self, path: &str) -> Result<Stored, Lookup> {
+    fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, Lookup> {
+        let mut pauses = PAUSES.into_iter();
+        loop {
+            let mut is_put_off = false;
+            let found = self.ask_each(path, &mut is_put_off);
+            let is_in_time =
+                |pause: &Duration| self.deadline.is_none_or(|at| Instant::now() + *pause < at);
+            match pauses.next().filter(is_in_time) {
+                Some(pause) if is_put_off && matches!(found, Err(Lookup::Failed(_))) => {
+                    std::thread::sleep(pause)
+                }
+                _ => return found,
+            }
+        }
+    }
+
+    /// Asks the servers until one answers. Sets `is_put_off` if one has a status that may pass.
+    fn ask_each<T: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        is_put_off: &mut bool,
+    ) -> Result<T, Lookup> {
         let mut failure = String::new();
         for _ in 0..self.servers.len() {
             if self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
@@ -197,7 +259,10 @@ impl Registry {
                 Ok((status @ (401 | 403), _)) => {
                     format!("{url} answers with status {status}: check basic.auth.user.info")
                 }
-                Ok((status, _)) => format!("{url} answers with status {status}"),
+                Ok((status, _)) => {
+                    *is_put_off |= matches!(status, 408 | 429 | 500 | 502..=504);
+                    format!("{url} answers with status {status}")
+                }
                 Err(error) => format!("{url}: {error}"),
             };
             self.servers.rotate_left(1);

@@ -4,7 +4,7 @@
 //! A message is a byte for its kind, its length in four bytes, and that many bytes. Each request gets one reply. The
 //! payload of a request is that of a record, and belongs to the schema that was selected last.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io::{self, BufReader, Read, Write};
 use std::os::fd::OwnedFd;
@@ -16,16 +16,12 @@ use std::time::Duration;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::{prctl, signal::Signal};
 
-use super::SchemaId;
 use super::registry::Bundle;
 
-/// The only argument of a worker.
+/// The first argument of a worker. The second has the bytes of its memory.
 const ARGUMENT: &str = "--schema-worker";
-const MEMORY_BYTES_MAX: u64 = 512 << 20;
 /// The time for one schema or one record.
 const TIME_MAX: Duration = Duration::from_secs(5);
-/// A schema is given up when it has ended so many workers.
-const DEATHS_MAX: u32 = 2;
 
 /// The kinds of requests: a schema as JSON, which gets the next number; such a number; a payload.
 const DEFINE: u8 = 0;
@@ -39,17 +35,18 @@ const FAILED: u8 = 1;
 static CAN_SERVE: AtomicBool = AtomicBool::new(false);
 
 /// A worker, which starts when it is first needed and again after its end.
-#[derive(Default)]
 pub(crate) struct Worker {
+    memory_bytes: usize,
     process: Option<Process>,
-    deaths: BTreeMap<SchemaId, u32>,
+    /// The schemas whose own parsing has ended a worker. A record that ends one costs only itself.
+    fatal: BTreeSet<usize>,
 }
 
 struct Process {
     child: Child,
     socket: BufReader<UnixStream>,
     /// The number of each schema that it has, or why it has refused it.
-    defined: BTreeMap<SchemaId, Result<u32, String>>,
+    defined: BTreeMap<usize, Result<u32, String>>,
     selected: Option<u32>,
 }
 
@@ -60,32 +57,40 @@ impl Drop for Process {
 }
 
 impl Worker {
-    /// The JSON of a payload, or why there is none.
+    pub(super) fn new(memory_bytes: usize) -> Worker {
+        Worker { memory_bytes, process: None, fatal: BTreeSet::new() }
+    }
+
+    /// The JSON of a payload, or why there is none. The caller has a number for each schema.
     pub(super) fn decode(
         &mut self,
-        schema: (SchemaId, &Bundle),
+        schema: (usize, &Bundle),
         payload: &[u8],
     ) -> Result<String, String> {
         const ENDED: &str = "decoding takes too much memory or time, or is nested too deeply";
-        if self.deaths.get(&schema.0).is_some_and(|deaths| *deaths >= DEATHS_MAX) {
+        if self.fatal.contains(&schema.0) {
             return Err(ENDED.into());
         }
         let process = match &mut self.process {
             Some(process) => process,
             none => none.insert(
-                Process::start().map_err(|error| format!("no decoder can be started: {error}"))?,
+                Process::start(self.memory_bytes)
+                    .map_err(|error| format!("no decoder can be started: {error}"))?,
             ),
         };
-        process.decode(schema, payload).unwrap_or_else(|_| {
-            self.process = None;
-            *self.deaths.entry(schema.0).or_default() += 1;
-            Err(ENDED.into())
-        })
+        if let Ok(outcome) = process.decode(schema, payload) {
+            return outcome;
+        }
+        if !process.defined.contains_key(&schema.0) {
+            self.fatal.insert(schema.0);
+        }
+        self.process = None;
+        Err(ENDED.into())
     }
 }
 
 impl Process {
-    fn start() -> io::Result<Process> {
+    fn start(memory_bytes: usize) -> io::Result<Process> {
         if !CAN_SERVE.load(Ordering::Relaxed) {
             return Err(io::Error::other("this program is not the command `ringbolt`"));
         }
@@ -95,7 +100,8 @@ impl Process {
         let (input, output) = (OwnedFd::from(other.try_clone()?), OwnedFd::from(other));
         // This path still leads to the running release after an upgrade has replaced its file.
         let mut command = Command::new("/proc/self/exe");
-        command.arg(ARGUMENT).env_clear().stdin(input).stdout(output).stderr(Stdio::null());
+        command.args([ARGUMENT, &memory_bytes.to_string()]);
+        command.env_clear().stdin(input).stdout(output).stderr(Stdio::null());
         // The allocator would reserve 1 GiB before the limit is set, and might use all of that.
         command.env("MIMALLOC_ARENA_RESERVE", "32MiB");
         let (child, socket) = (command.spawn()?, BufReader::new(socket));
@@ -104,7 +110,7 @@ impl Process {
 
     fn decode(
         &mut self,
-        (id, bundle): (SchemaId, &Bundle),
+        (id, bundle): (usize, &Bundle),
         payload: &[u8],
     ) -> io::Result<Result<String, String>> {
         if !self.defined.contains_key(&id) {
@@ -147,18 +153,20 @@ fn receive(from: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
 /// Runs as a worker until its input ends, if those are the program's `arguments`.
 pub(crate) fn serve_if_asked(arguments: &[OsString]) -> Option<ExitCode> {
     CAN_SERVE.store(true, Ordering::Relaxed);
-    (arguments.get(1..)? == [ARGUMENT]).then(|| match confine().and_then(|()| serve()) {
+    let [_, first, memory_bytes] = arguments else { return None };
+    let memory_bytes = memory_bytes.to_str()?.parse().ok()?;
+    (first == ARGUMENT).then(|| match confine(memory_bytes).and_then(|()| serve()) {
         Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => ExitCode::FAILURE,
         _ => ExitCode::SUCCESS,
     })
 }
 
 /// Bounds its memory. Without a descriptor to spare, no parser can open a file or a connection.
-fn confine() -> io::Result<()> {
+fn confine(memory_bytes: u64) -> io::Result<()> {
     prctl::set_pdeathsig(Signal::SIGKILL)?;
     // Its crashes are expected, and must not start the machine's collector of core dumps.
     prctl::set_dumpable(false)?;
-    setrlimit(Resource::RLIMIT_DATA, MEMORY_BYTES_MAX, MEMORY_BYTES_MAX)?;
+    setrlimit(Resource::RLIMIT_DATA, memory_bytes, memory_bytes)?;
     Ok(setrlimit(Resource::RLIMIT_NOFILE, 0, 0)?)
 }
 
