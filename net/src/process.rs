@@ -33,6 +33,7 @@ use crate::process::shards::EventLoop;
 use crate::process::stop::StopSignals;
 use crate::process::watchdog::Watchdog;
 
+mod access;
 pub mod checks;
 pub mod embedded;
 mod key_stores;
@@ -205,7 +206,9 @@ fn serve(
     let observer = news_tx.clone();
     security.on_stores(move |stores| _ = observer.send(News::Stores(stores)));
     let (startups, to_shards) = startups(bindings, &news_tx);
-    let mut banner = Banner::new(config, &usable[0], identity, addresses.clone(), shards, notes);
+    let is_private = config.listeners.last().is_some_and(|it| it.name == listeners::REGISTRY_NAME);
+    let shown = addresses[..addresses.len() - usize::from(is_private)].to_vec();
+    let mut banner = Banner::new(config, &usable[0], identity, shown, shards, notes);
     let quorum = quorum_options(config, session);
     let bucket = resolved.bucket().filter(|_| serves).cloned();
     let mut options = Options::new(resolved, ClusterId::new(&identity.cluster), shards);

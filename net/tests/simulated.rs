@@ -9,6 +9,8 @@ mod any_request;
 mod backlogs;
 #[path = "simulated/broker.rs"]
 mod broker;
+#[path = "simulated/conditional.rs"]
+mod conditional;
 #[path = "simulated/connections.rs"]
 mod connections;
 #[path = "simulated/consumer_groups.rs"]

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
-use rustls::{ClientConfig, Connection, ServerConfig, ServerConnection};
+use rustls::{ClientConfig, CommonState, Connection, ServerConfig, ServerConnection};
 
 use crate::bearer::Tokens;
 use crate::certificate::Certificate;
@@ -250,7 +250,7 @@ impl Acceptor {
     }
 
     /// The principal of a finished handshake; anonymous if the client showed no certificate.
-    pub fn principal_of(&self, tls: &Connection) -> Result<Principal, String> {
+    pub fn principal_of(&self, tls: &CommonState) -> Result<Principal, String> {
         if tls.is_handshaking() {
             return Err("the TLS handshake is not finished".into());
         }

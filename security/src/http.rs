@@ -134,7 +134,12 @@ pub fn lasting_agent(
     trust_store: Option<&str>,
     request_time_max: Duration,
 ) -> Result<Agent, String> {
-    limited_agent(host, trust_store, request_time_max, None)
+    Ok(limited_agent(host, trusting(trust_store)?, request_time_max, None))
+}
+
+/// The same with a Kafka client's trust store and certificate.
+pub fn client_agent(host: &str, tls: TlsSettings, request_time_max: Duration) -> Agent {
+    limited_agent(host, tls, request_time_max, None)
 }
 
 /// The same for long transfers. A request ends when it has made no progress for `idle_max`, and at the latest after an hour.
@@ -143,23 +148,28 @@ pub fn transfer_agent(
     trust_store: Option<&str>,
     idle_max: Duration,
 ) -> Result<Agent, String> {
-    limited_agent(host, trust_store, idle_max.max(Duration::from_secs(3_600)), Some(idle_max))
+    let request_time_max = idle_max.max(Duration::from_secs(3_600));
+    Ok(limited_agent(host, trusting(trust_store)?, request_time_max, Some(idle_max)))
 }
 
-fn limited_agent(
-    host: &str,
-    trust_store: Option<&str>,
-    request_time_max: Duration,
-    idle_max: Option<Duration>,
-) -> Result<Agent, String> {
-    const IDLE_CONNECTIONS_MAX: usize = 64;
-    const BUFFER_BYTES: usize = 128 << 10;
+fn trusting(trust_store: Option<&str>) -> Result<TlsSettings, String> {
     let options = trust_store.map(|path| ("ssl.truststore.location".to_owned(), path.into()));
     let tls = TlsSettings::of_client(&Scope::of(&options.into_iter().collect(), None));
     let tls = tls.map_err(|wrong| wrong.why)?;
     if trust_store.is_some() {
         tls.client()?;
     }
+    Ok(tls)
+}
+
+fn limited_agent(
+    host: &str,
+    tls: TlsSettings,
+    request_time_max: Duration,
+    idle_max: Option<Duration>,
+) -> Agent {
+    const IDLE_CONNECTIONS_MAX: usize = 64;
+    const BUFFER_BYTES: usize = 128 << 10;
     let config = Agent::config_builder()
         .proxy(Proxy::try_from_env().filter(|_| !is_own(host)))
         .max_redirects(0)
@@ -174,7 +184,7 @@ fn limited_agent(
         .input_buffer_size(BUFFER_BYTES)
         .output_buffer_size(BUFFER_BYTES)
         .user_agent("ringbolt");
-    Ok(with_tls(config.build(), tls))
+    with_tls(config.build(), tls)
 }
 
 /// A proxy would take these hosts for itself.

@@ -46,7 +46,7 @@ pub mod token;
 mod verifier;
 
 pub use endpoints::{Acceptor, Connector, Security, StepPermit};
-pub use http::{lasting_agent, transfer_agent};
+pub use http::{client_agent, lasting_agent, transfer_agent};
 pub use settings::Settings;
 
 /// Kafka's `SecurityProtocol`. `as i16` is its code.
@@ -154,7 +154,8 @@ fn random<const N: usize>() -> [u8; N] {
     random.expect("getrandom does not fail on Linux").expose()
 }
 
-fn sha256(bytes: &[u8]) -> [u8; 32] {
+/// The SHA-256 digest.
+pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
     std::array::from_fn(|at| digest.as_ref()[at])
 }

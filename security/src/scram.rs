@@ -102,7 +102,8 @@ impl fmt::Debug for Credential {
     }
 }
 
-pub(crate) fn nonce() -> String {
+/// A random text that nobody can guess.
+pub fn nonce() -> String {
     base36(&random::<17>())
 }
 

@@ -191,7 +191,7 @@ pub struct Login {
 
 impl Outbound {
     /// Reads the properties of a Kafka client.
-    pub(crate) fn of_client(all: &Properties) -> Result<Outbound, Wrong> {
+    pub fn of_client(all: &Properties) -> Result<Outbound, Wrong> {
         let protocol = Scope::of(all, None).parse("security.protocol", Protocol::parse)?;
         Outbound::parse(all, None, protocol.unwrap_or_default(), "sasl.mechanism")
     }

@@ -13,6 +13,7 @@ use wire::{Array, ErrorCode, Request};
 
 pub mod acls;
 mod cluster;
+mod conditional;
 mod configs;
 mod copied_offsets;
 mod error;

@@ -1,4 +1,4 @@
-//! The settings of the operator's tools inside a node: metrics, the console and the balancer.
+//! The settings of the operator's tools inside a node: metrics, the console, the balancer and the schema registry.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,6 +12,9 @@ use super::settings::{self, Apply, Setting, Values, row, section};
 pub const HTTPS_LISTENER: &str = "HTTPS";
 /// The client id of the console. Its reads do not count as consumed.
 pub const CONSOLE_CLIENT_ID: &str = "ringbolt-console";
+
+/// The topic in which a schema registry keeps its state.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 /// `admin.*` and `metrics.*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,6 +103,13 @@ fn choice<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<T, String> {
     Ok(found.ok_or_else(|| format!("`{text}` is not one of {}", names.join(", ")))?.1)
 }
 
+fn host_and_port(address: &str) -> Result<(String, u16), String> {
+    let parse = |(host, port): (&str, &str)| {
+        Some((host.trim_matches(['[', ']']).into(), port.parse().ok()?))
+    };
+    address.rsplit_once(':').and_then(parse).ok_or_else(|| format!("`{address}` is not HOST:PORT"))
+}
+
 pub(super) const LISTENER: Setting = row(
     "admin.listener",
     Values::Text,
@@ -109,14 +119,8 @@ pub(super) const LISTENER: Setting = row(
     Apply::Text(|config, text| {
         let (scheme, address) = text.split_once("://").unwrap_or(("http", text));
         config.admin.has_tls = choice(scheme, &[("http", false), ("https", true)])?;
-        let parts = address.rsplit_once(':');
-        config.admin.listener = parts.and_then(|(host, port)| {
-            Some((host.trim_matches(['[', ']']).into(), port.parse().ok()?))
-        });
-        match config.admin.listener.is_some() || text.is_empty() {
-            true => Ok(()),
-            false => Err(format!("`{text}` is not HOST:PORT")),
-        }
+        config.admin.listener = (!text.is_empty()).then(|| host_and_port(address)).transpose()?;
+        Ok(())
     }),
 );
 
@@ -214,15 +218,40 @@ pub(super) const FILL: Setting = row(
 );
 
 section! {
-    /// The schema registry that the console asks.
+    /// The built-in schema registry, and the one that the console asks.
     pub struct RegistryConfig in registry {
+        REGISTRY_LISTENER => listener: Option<RegistryListener> = registry_listener,
+            "schema.registry.listener", Values::Text, "", "",
+            "HOST:PORT of the built-in schema registry, which has a client listener's TLS and users; empty: disabled.";
         REGISTRY => url: Option<String> = parse_url,
             "schema.registry.url", Values::Text, "", "",
-            "The schema registry through which the console decodes Avro, Protobuf and JSON Schema; empty: none.";
+            "The schema registry through which the console decodes Avro, Protobuf and JSON Schema; empty: the built-in one.";
         REGISTRY_CLIENT => client: Option<PathBuf> = parse_path,
             "schema.registry.config", Values::Text, "", "",
             "Client properties with the login and the trust store for that registry.";
     }
+}
+
+/// `schema.registry.listener`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RegistryListener {
+    /// `HTTP`, `HTTPS`, or the name of the listener whose security it takes; `None`: it chooses that itself.
+    pub scheme: Option<String>,
+    /// The host to listen on.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+}
+
+/// Reads `schema.registry.listener`.
+pub fn registry_listener(text: &str) -> Result<Option<RegistryListener>, String> {
+    let (scheme, address) = match text.split_once("://") {
+        Some((scheme, address)) => (Some(scheme.to_uppercase()), address),
+        None if text.is_empty() => return Ok(None),
+        None => (None, text),
+    };
+    let (host, port) = host_and_port(address.trim_end_matches('/'))?;
+    Ok(Some(RegistryListener { scheme, host, port }))
 }
 
 fn parse_url(text: &str) -> Result<Option<String>, String> {

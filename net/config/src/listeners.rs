@@ -11,6 +11,10 @@ pub const LISTENERS_MAX: usize = 16;
 /// The name of a listener that was given as `host:port` only.
 pub const DEFAULT_NAME: &str = "PLAINTEXT";
 
+/// The listener on loopback by which the schema registry of a single, secured broker reaches its topic. It is the last,
+/// and is not for users.
+pub const REGISTRY_NAME: &str = "SCHEMA REGISTRY";
+
 /// One address on which connections are accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {

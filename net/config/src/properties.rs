@@ -28,7 +28,7 @@ pub fn read(path: &Path) -> io::Result<String> {
 }
 
 /// UTF-16 after its byte order mark, as PowerShell writes it; else UTF-8; else Latin-1, as Kafka reads it.
-fn decode(bytes: &[u8]) -> String {
+pub fn decode(bytes: &[u8]) -> String {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units = bytes.as_chunks::<2>().0.iter().map(|pair| unit(*pair));
         char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()

@@ -39,6 +39,7 @@ pub static SETTINGS: &[Setting] = &[
     admin::LISTENER,
     admin::CONSOLE,
     admin::CLIENT,
+    admin::REGISTRY_LISTENER,
     admin::REGISTRY,
     admin::REGISTRY_CLIENT,
     admin::COMPAT,

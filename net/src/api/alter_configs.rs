@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use config::admin::SCHEMAS_TOPIC;
 use config::{connections, dynamic};
 use coordinator::cluster::acl::Operation;
 use coordinator::cluster::{NO_GROUP, Overrides, broker_settings};
@@ -219,6 +220,15 @@ fn to_decide<E: NetEnv>(
         RESOURCE_GROUP if name.starts_with(NO_GROUP) => {
             invalid("A group's name must not begin with a zero byte.".to_owned())
         }
+        RESOURCE_TOPIC
+            if name == SCHEMAS_TOPIC
+                && shard.options().broker.registry.listener.is_some()
+                && !keeps_compacting(&change) =>
+        {
+            let why = "the schema registry would lose its schemas without cleanup.policy=compact; unset \
+                       schema.registry.listener first";
+            Err((ErrorCode::PolicyViolation, why.to_owned()))
+        }
         RESOURCE_TOPIC | RESOURCE_GROUP => Ok(ConfigChange { name: name.to_owned(), change }),
         RESOURCE_BROKER => {
             let broker = broker_of(shard.options().me, name)?;
@@ -226,6 +236,20 @@ fn to_decide<E: NetEnv>(
             Ok(ConfigChange { name: broker_settings(broker), change })
         }
         _ => invalid(format!("Unknown resource type {kind}")),
+    }
+}
+
+/// Whether a topic that only compacts does so after a change too.
+fn keeps_compacting(change: &Change) -> bool {
+    const POLICY: &str = "cleanup.policy";
+    let is_compact = |value: &Option<String>| value.as_deref() == Some("compact");
+    match change {
+        Change::Replace(values) => {
+            values.iter().any(|(name, value)| name == POLICY && is_compact(value))
+        }
+        Change::Edit(edits) => edits.iter().all(|(name, edit)| {
+            name != POLICY || matches!(edit, Edit::Set(value) if is_compact(value))
+        }),
     }
 }
 

@@ -4,7 +4,7 @@
 //! `super.users`, an ACL that denies, an ACL that allows, `allow.everyone.if.no.acl.found`. If none
 //! applies, the operation is denied. Source: Kafka's `StandardAuthorizer` (KIP-801).
 //!
-//! Handlers call [`RequestContext::authorize`] themselves, because most APIs refuse single topics or
+//! Handlers call `RequestContext::authorize` themselves, because most APIs refuse single topics or
 //! groups of a request and serve the others.
 
 use std::fmt;
@@ -41,7 +41,7 @@ const TRAIL_AHEAD_MAX: Duration = Duration::from_secs(100);
 const STAMP_BYTES: usize = 50;
 
 /// Whether a client may do the operation, and the rule that says so.
-fn decide<'i>(
+pub(crate) fn decide<'i>(
     settings: &Settings,
     image: &'i Image,
     (principal, peer): (&Principal, SocketAddr),

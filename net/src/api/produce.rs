@@ -19,6 +19,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::admin::SCHEMAS_TOPIC;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::transaction::request::Producer;
 use engine::batch::Header;
@@ -30,7 +31,8 @@ use replication::mutant::Mutant;
 use replication::{Acks, Ticket};
 use smallvec::SmallVec;
 use wire::produce::{
-    ProduceRequest, ProduceResponse, RecordError, RequestTopic, ResponsePartition, ResponseTopic,
+    ACKS_ALL_AT_OFFSET, ProduceRequest, ProduceResponse, RecordError, RequestTopic,
+    ResponsePartition, ResponseTopic,
 };
 use wire::{Encoded, ErrorCode, encode_response};
 
@@ -261,6 +263,7 @@ pub(crate) async fn start<E: NetEnv>(
         frame: frame.clone(),
         version,
         acks,
+        is_conditional: request.acks == ACKS_ALL_AT_OFFSET,
         timeout,
         parts,
         _lease: lease.clone(),
@@ -304,6 +307,10 @@ const UNVERIFIED: &str = "the partition could not be added to the transaction";
 const FOREIGN: &str =
     "the producer id was given to another principal (producer.id.ownership.enable)";
 const BAD_ACKS: Denial = (ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1 (all)");
+const REGISTRY_ONLY: Denial = (
+    ErrorCode::InvalidTopic,
+    "only the built-in schema registry writes to this topic while schema.registry.listener is set",
+);
 const REPEATED: &str = "the request names the partition more than once";
 const DENIED: &str = "the client may not write to this topic, or not with this transactional id";
 
@@ -343,13 +350,20 @@ impl<E: NetEnv> Produce<E> {
     ) -> Shares {
         let (image, me) = (shard.image(), shard.options().me);
         let transaction = authorize_transaction(context, request);
-        let bad_acks = (!matches!(request.acks, -1..=1)).then_some(BAD_ACKS);
         let mut shares = Shares::new();
         for asked in request.topics.iter() {
             let found = topic_of(&image, asked.name, asked.topic_id);
             let allowed = transaction
                 .and_then(|()| authorize_topic(context, asked.name, found.map(|it| &*it.name)));
-            let denial = allowed.err().map(|code| (code, DENIED)).or(bad_acks);
+            let is_of_schemas = found.is_some_and(|topic| &*topic.name == SCHEMAS_TOPIC);
+            let denial = allowed.err().map(|code| (code, DENIED)).or(match request.acks {
+                ACKS_ALL_AT_OFFSET if is_of_schemas => None,
+                -1..=1 if is_of_schemas && shard.options().broker.registry.listener.is_some() => {
+                    Some(REGISTRY_ONLY)
+                }
+                -1..=1 => None,
+                _ => Some(BAD_ACKS),
+            });
             let is_internal = found.is_some_and(|topic| admin::is_internal(&topic.name));
             let mirror = found.and_then(|topic| image.cluster().links().read_only(topic.id));
             let first = self.entries.len();

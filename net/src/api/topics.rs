@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use config::admin::SCHEMAS_TOPIC;
 use coordinator::cluster::acl::{Operation, Resource};
 use coordinator::controller::{Deletion, MorePartitions, Refusal, Reply, Request, TopicRef};
 use coordinator::image::Image;
@@ -28,7 +29,9 @@ pub(crate) async fn delete_topics<E: NetEnv>(
     let by_name = request.topic_names.iter().map(|name| (Some(name), TopicId::ZERO));
     let by_either = request.topics.iter().map(|topic| (topic.name, topic.topic_id));
     let image = shard.image();
-    let check = |topic: &Named<'_>| check_deletion(context, &image, *topic);
+    let has_registry = shard.options().broker.registry.listener.is_some();
+    let kept = has_registry.then_some(SCHEMAS_TOPIC);
+    let check = |topic: &Named<'_>| check_deletion(context, &image, *topic, kept);
     let (admitted, denied) = admin::admit(by_name.chain(by_either), |topic| *topic, check);
     let denied = denied.into_iter().map(|((name, id), code)| {
         let behind_id = image.topic_by_id(id).map(|topic| &*topic.name);
@@ -56,11 +59,12 @@ pub(crate) async fn delete_topics<E: NetEnv>(
 /// A topic's name and id, of which a request must give exactly one.
 type Named<'a> = (Option<&'a str>, TopicId);
 
-/// Checks the client's rights and quota (Kafka's `ControllerApis.deleteTopics`).
+/// Checks the client's rights and quota (Kafka's `ControllerApis.deleteTopics`). Nobody may delete the topic `kept`.
 fn check_deletion(
     context: RequestContext<'_>,
     image: &Image,
     named: Named<'_>,
+    kept: Option<&str>,
 ) -> Result<(), ErrorCode> {
     let may_all = context.may(Operation::Delete, Resource::Cluster);
     let name = match named {
@@ -82,6 +86,9 @@ fn check_deletion(
         },
     };
     context.authorize_topic_or_cluster(Operation::Delete, name)?;
+    if kept == Some(name) && image.topic(name).is_some() {
+        return Err(ErrorCode::PolicyViolation);
+    }
     image
         .topic(name)
         .map_or(Ok(()), |topic| context.mutate(topic.partitions.len(), context.version >= 5))
@@ -107,10 +114,17 @@ fn not_deleted(
     (name, topic_id): Named<'_>,
     error_code: ErrorCode,
 ) -> delete_topics::ResponseTopic<'_> {
-    let error_message = (error_code == ErrorCode::InvalidRequest).then_some(match name {
-        Some(_) => "You may not specify both topic name and topic id.".into(),
-        None => "Neither topic name nor id were specified.".into(),
-    });
+    let error_message = match (error_code, name) {
+        (ErrorCode::InvalidRequest, Some(_)) => {
+            Some("You may not specify both topic name and topic id.")
+        }
+        (ErrorCode::InvalidRequest, None) => Some("Neither topic name nor id were specified."),
+        (ErrorCode::PolicyViolation, _) => Some(
+            "the schema registry keeps all schemas in it; unset schema.registry.listener first",
+        ),
+        _ => None,
+    };
+    let error_message = error_message.map(Cow::Borrowed);
     let name = name.map(Cow::Borrowed);
     delete_topics::ResponseTopic { name, topic_id, error_code, error_message }
 }

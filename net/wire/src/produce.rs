@@ -15,6 +15,11 @@ use engine::ids::TopicId;
 use super::message::message;
 use super::{Array, ErrorCode, Records};
 
+/// Ringbolt's own value of `acks`, for the schema registry's topic. It is like -1, but the batch is appended only at the
+/// offset whose low 32 bits stand in its partition leader epoch. A broker that does not know it refuses it, where it
+/// would ignore a tagged field.
+pub const ACKS_ALL_AT_OFFSET: i16 = -2;
+
 message! {
     /// Record batches for partitions.
     pub struct ProduceRequest<'a>: request 0 -> ProduceResponse<'r>, versions 3..=13, flexible 9;

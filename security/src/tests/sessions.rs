@@ -39,7 +39,8 @@ pub(super) fn connect(
 }
 
 fn user(server: &Security, client: &str) -> Result<String, String> {
-    Ok(server.acceptor("L").principal_of(&shake(server, client, "localhost")?)?.user().into())
+    let connection = shake(server, client, "localhost")?;
+    Ok(server.acceptor("L").principal_of(&connection)?.user().into())
 }
 
 #[test]

@@ -64,6 +64,7 @@ const TOO_MANY_PRODUCERS_HERE: &str =
     "the partition has reached its limit of idempotent producers (partition.producers.max)";
 const TOO_INFLATED: &str =
     "the batch, or its request, decompresses to too many bytes (batch.decompressed.bytes.max)";
+const ENDS_ELSEWHERE: &str = "the log does not end at the offset that the batch expects";
 const TOO_FAR_AHEAD: &str =
     "the followers are too far behind for the free space of the leader's disk";
 
@@ -128,6 +129,8 @@ pub struct ProduceCall {
     pub version: i16,
     /// How many replicas must have them.
     pub acks: Acks,
+    /// Whether each names the offset at which the log must end ([`wire::produce::ACKS_ALL_AT_OFFSET`]).
+    pub is_conditional: bool,
     /// How long the replicas may take once they are appended. `None`: no limit.
     ///
     /// The wait for the append has no limit, as in Kafka. A request that was answered before it would
@@ -631,6 +634,12 @@ fn append<E: NetEnv>(
     part: &Part,
     now: Instant,
 ) -> Result<Ticket, Failure> {
+    if call.is_conditional && partition.is_leader() {
+        let expected = Header::peek(&call.frame[part.range.clone()]).map(|it| it.leader_epoch().0);
+        if expected.ok() != Some(partition.log().end().to_wire() as i32) {
+            return Err(Failure::Request(ErrorCode::OffsetOutOfRange, ENDS_ELSEWHERE));
+        }
+    }
     // A successor would not have a record that only this broker has.
     let is_in_doubt = call.acks == Acks::Leader && partitions.cx.metadata.is_in_doubt.get();
     let acks =
