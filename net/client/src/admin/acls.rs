@@ -10,8 +10,19 @@ use super::{Admin, Result, To, check};
 /// The code that matches everything, in each field of a filter.
 pub const ANY: i8 = 1;
 
+/// The filter that matches all rules.
+pub const ALL: AclFilter<'static> = AclFilter {
+    resource_type_filter: ANY,
+    resource_name_filter: None,
+    pattern_type_filter: ANY,
+    principal_filter: None,
+    host_filter: None,
+    operation: ANY,
+    permission_type: ANY,
+};
+
 /// A rule, in Kafka's codes.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rule {
     /// Whom it is about, as in `User:alice`.
     pub principal: String,

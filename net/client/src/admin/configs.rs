@@ -152,7 +152,16 @@ impl Admin {
     }
 
     /// Sends a change, or with `validate_only` asks whether it would be accepted.
-    pub(super) fn send_alter_configs(
+    /// Asks whether the cluster would make these changes.
+    pub fn check_configs(
+        &mut self,
+        resource: &Resource,
+        changes: &[(&str, Alter<'_>)],
+    ) -> Result<()> {
+        self.send_alter_configs(resource, changes, true)
+    }
+
+    fn send_alter_configs(
         &mut self,
         resource: &Resource,
         changes: &[(&str, Alter<'_>)],

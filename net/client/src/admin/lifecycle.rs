@@ -1,6 +1,7 @@
 //! Creates and deletes topics.
 
 use wire::ErrorCode;
+use wire::create_partitions::{self, CreatePartitionsRequest};
 use wire::create_topics::{CreateTopicsRequest, RequestConfig, RequestTopic};
 use wire::delete_topics::DeleteTopicsRequest;
 
@@ -22,6 +23,15 @@ pub struct NewTopic<'t> {
 impl Admin {
     /// Creates a topic. Its partitions may have no leaders yet.
     pub fn create_topic(&mut self, new: &NewTopic<'_>) -> Result<()> {
+        self.send_create_topic(new, false)
+    }
+
+    /// Asks whether the cluster would create it.
+    pub fn check_topic(&mut self, new: &NewTopic<'_>) -> Result<()> {
+        self.send_create_topic(new, true)
+    }
+
+    fn send_create_topic(&mut self, new: &NewTopic<'_>, validate_only: bool) -> Result<()> {
         let name = new.name;
         if self.topic(name).is_ok() {
             return check(ErrorCode::TopicAlreadyExists, Some(&format!("topic {name} exists")));
@@ -37,9 +47,23 @@ impl Admin {
         let request = CreateTopicsRequest {
             topics: vec![topic].into(),
             timeout_ms: self.timeout_ms(),
-            validate_only: false,
+            validate_only,
         };
         self.change(&request, ErrorCode::TopicAlreadyExists, |response| {
+            response
+                .topics
+                .iter()
+                .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
+        })
+    }
+
+    /// Grows a topic to so many partitions. With `validate_only` it changes nothing.
+    pub fn add_partitions(&mut self, name: &str, count: i32, validate_only: bool) -> Result<()> {
+        let topics =
+            vec![create_partitions::RequestTopic { name, count, assignments: None }].into();
+        let request =
+            CreatePartitionsRequest { topics, timeout_ms: self.timeout_ms(), validate_only };
+        self.change(&request, ErrorCode::InvalidPartitions, |response| {
             response
                 .topics
                 .iter()

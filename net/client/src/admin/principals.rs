@@ -1,6 +1,11 @@
-//! Lists the SCRAM users and the quotas.
+//! Lists the SCRAM users and the quotas, and changes quotas.
 
-use wire::client_quotas::DescribeClientQuotasRequest;
+use std::collections::BTreeMap;
+
+use wire::client_quotas::{
+    AlterClientQuotasRequest, Alteration, DescribeClientQuotasRequest, EntityPart, QuotaOp,
+};
+use wire::message::Float;
 use wire::scram_credentials::DescribeUserScramCredentialsRequest;
 
 use super::{Admin, Result, To, check};
@@ -35,11 +40,37 @@ pub struct Quota {
 impl Quota {
     /// The entity, as in `user=billing,client-id=*`.
     pub fn label(&self) -> String {
-        let parts = self.entity.iter();
-        let parts = parts
-            .map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or(DEFAULT_ENTITY)));
-        Vec::from_iter(parts).join(",")
+        entity_label(&self.entity)
     }
+}
+
+/// The [label](Quota::label) of any entity.
+pub fn entity_label(entity: &[(String, Option<String>)]) -> String {
+    let part = |(kind, name): &(String, Option<String>)| {
+        format!("{kind}={}", name.as_deref().unwrap_or(DEFAULT_ENTITY))
+    };
+    Vec::from_iter(entity.iter().map(part)).join(",")
+}
+
+/// Sets limits of an entity, and removes those without a value. With `validate_only` it changes nothing.
+pub fn alter_quotas(
+    admin: &mut Admin,
+    entity: &[(String, Option<String>)],
+    limits: &BTreeMap<String, Option<f64>>,
+    validate_only: bool,
+) -> Result<()> {
+    let parts = entity
+        .iter()
+        .map(|(entity_type, name)| EntityPart { entity_type, entity_name: name.as_deref() });
+    let ops = limits.iter().map(|(key, value)| QuotaOp {
+        key,
+        value: Float(value.unwrap_or(0.0)),
+        remove: value.is_none(),
+    });
+    let entries = vec![Alteration { entity: parts.collect(), ops: ops.collect() }].into();
+    admin.call(To::Any, &AlterClientQuotasRequest { entries, validate_only }, |response| {
+        response.entries.iter().try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
+    })
 }
 
 /// The name of a SCRAM mechanism.

@@ -134,7 +134,7 @@ impl Admin {
         let losses = self.forecast(resource, changes);
         let losses = losses.unwrap_or_else(|error| vec![unchecked(&resource.to_string(), &error)]);
         if !losses.is_empty() {
-            self.send_alter_configs(resource, changes, true)?;
+            self.check_configs(resource, changes)?;
         }
         Ok(losses)
     }
