@@ -20,7 +20,7 @@ use rules::RULES;
 use source::Source;
 
 /// The line of crates; each imports only what stands before it.
-const LINE: [&str; 13] = [
+const LINE: [&str; 15] = [
     "engine",
     "replication",
     "wire",
@@ -31,13 +31,15 @@ const LINE: [&str; 13] = [
     "config",
     "client",
     "net",
+    "formats",
+    "registry",
     "operate",
     "ringbolt",
     "perf",
 ];
 
 /// The entries at the top of the repository, except dot-files.
-const TOP: [&str; 16] = [
+const TOP: [&str; 17] = [
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE",
@@ -49,6 +51,7 @@ const TOP: [&str; 16] = [
     "net",
     "operate",
     "perf",
+    "registry",
     "replication",
     "ringbolt",
     "scripts",

@@ -9,8 +9,9 @@ pub(crate) mod output;
 pub(crate) mod scrub;
 mod settings;
 
-mod acl;
-mod balance;
+pub(crate) mod acl;
+mod apply;
+pub(crate) mod balance;
 mod bench;
 mod bug_report;
 mod check;
@@ -21,6 +22,8 @@ pub(crate) mod config;
 mod consume;
 mod decoding;
 mod drain;
+mod encoding;
+mod export;
 mod group;
 mod incidents;
 mod link;
@@ -30,13 +33,15 @@ mod produce;
 mod quorum;
 mod quota;
 mod records;
+mod registry;
+mod schema;
 mod share_group;
 mod status;
 mod steer;
 mod top;
 mod topic;
 mod transaction;
-mod user;
+pub(crate) mod user;
 
 pub use connection::Connection;
 
@@ -73,10 +78,16 @@ enum Command {
     Produce(produce::Line),
     /// Print the records of a topic.
     Consume(consume::Line),
+    /// List, show, add, check and delete the schemas of a registry.
+    Schema(schema::Line),
     /// List, describe and abort transactions.
     Transaction(transaction::Line),
     /// Show a node's settings, or show and change those of a running cluster.
     Config(config::Line),
+    /// Print the topics, ACLs, quotas, users and cluster settings as YAML.
+    Export(export::Line),
+    /// Give the cluster the topics, ACLs, quotas, users and settings of such a file.
+    Apply(apply::Line),
     /// See where a cluster hurts, and steer it.
     Cluster(cluster::Line),
     /// Watch the busiest clients and partitions, or see where the slowest requests spend their time.
@@ -143,6 +154,7 @@ pub fn main() -> ExitCode {
         Command::Group(line) => line.run(),
         Command::Produce(line) => line.run(),
         Command::Consume(line) => line.run(),
+        Command::Schema(line) => line.run(),
         Command::Transaction(line) => line.run(),
         Command::Acl(line) => line.run(),
         Command::Quota(line) => line.run(),
@@ -151,6 +163,8 @@ pub fn main() -> ExitCode {
         Command::Completion { shell } => manual::completion(shell),
         Command::Man { dir } => manual::man(&dir),
         Command::Config(line) => line.run(),
+        Command::Export(line) => line.run(),
+        Command::Apply(line) => line.run(),
         Command::Cluster(line) => line.run(),
         Command::Top(line) => line.run(),
         Command::Link(line) => line.run(),
@@ -173,6 +187,8 @@ pub fn main() -> ExitCode {
 }
 
 fn serve(resolved: ::config::Resolved) -> Outcome {
+    #[cfg(feature = "registry")]
+    let resolved = crate::built_in::identity::provide(resolved);
     _ = net::metrics::COMMIT.set(crate::version::COMMIT);
     let code = net::process::run(resolved, &crate::node::Operated);
     if code == ExitCode::SUCCESS { Ok(()) } else { Err(Exit(1).into()) }

@@ -33,12 +33,13 @@ mod messages;
 mod needle;
 mod once;
 mod overview;
-mod payload;
+pub(crate) mod payload;
 mod principals;
 mod produce;
 mod reset;
 mod runbook;
 mod search;
+mod subjects;
 mod tail;
 mod top;
 mod topics;
@@ -67,6 +68,9 @@ pub(crate) struct Console {
     cluster_traffic: Arc<Mutex<cluster_traffic::ClusterTraffic>>,
     turns: turns::Turns,
     decoders: Arc<crate::schemas::Places>,
+    /// The built-in schema registry, if this broker runs it.
+    #[cfg(feature = "registry")]
+    registry: Option<Arc<registry::Registry>>,
     /// The partition and the offset of each record that the form has just produced.
     produced: once::Submissions<(i32, i64)>,
 }
@@ -98,9 +102,17 @@ impl Console {
             traffic: traffic::record(node, started),
             cluster_traffic: cluster_traffic::record(node, started),
             turns: turns::Turns::default(),
-            decoders: crate::schemas::Places::of_node(node.config.limits.memory_bytes),
+            decoders: crate::schemas::Places::of_node(&node.config),
+            #[cfg(feature = "registry")]
+            registry: None,
             produced: once::Submissions::default(),
         })
+    }
+
+    /// The same console, which shows this built-in registry and decodes through it.
+    #[cfg(feature = "registry")]
+    pub(crate) fn with_registry(self, registry: Option<Arc<registry::Registry>>) -> Console {
+        Console { registry, ..self }
     }
 
     /// Answers one request. It blocks while it asks the cluster.
@@ -145,6 +157,8 @@ impl Console {
             "/groups/offsets" => groups::offsets,
             "/groups/members" => groups::members,
             "/groups/reset" => reset::preview,
+            "/schemas" => subjects::list,
+            "/schemas/version" => subjects::version,
             "/top" => top::page,
             "/links" => links::page,
             "/access" => principals::acls,
@@ -283,9 +297,11 @@ fn explain(error: &Error) -> (u16, &'static str, &'static str) {
             (403, "Not allowed", "Check `admin.client.config`.")
         }
         Some(code) if code.name().ends_with("AUTHORIZATION_FAILED") => (403, "Not allowed", ""),
-        Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound) => {
-            (404, "Not found", "")
-        }
+        Some(
+            ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::GroupIdNotFound
+            | ErrorCode::ResourceNotFound,
+        ) => (404, "Not found", ""),
         Some(ErrorCode::UnknownMemberId) => (409, "Nothing was reset", "Stop its consumers first."),
         _ if matches!(error, Error::NoBroker(_)) => (
             503,

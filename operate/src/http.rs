@@ -4,6 +4,8 @@
 //! One thread reads all requests, so an idle socket costs no thread. A whole request gets a thread
 //! from the allowance of its path and host, so slow pages and slow readers keep no probe or scrape
 //! waiting. The liveness probe needs no thread. A connection carries one request.
+//!
+//! The schema registry has a listener of the same make. [`Purpose`] has the differences.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -15,15 +17,18 @@ use security::Acceptor;
 mod hosts;
 mod limits;
 mod message;
+mod purpose;
 pub(crate) mod routes;
 mod server;
 
 pub(crate) use hosts::Hosts;
-pub(crate) use message::{Request, Response};
+pub(crate) use message::{REGISTRY_JSON, Request, Response};
+pub(crate) use purpose::Purpose;
 
 /// Serves on `address` until the process ends. Returns the bound address, with the actual port.
 /// It speaks only HTTPS if `acceptor` has TLS, and each connection gets the current certificate.
 pub(crate) fn serve(
+    purpose: Purpose,
     address: SocketAddr,
     acceptor: Arc<Acceptor>,
     answer: impl Fn(&Request) -> Response + Send + Sync + 'static,
@@ -33,7 +38,7 @@ pub(crate) fn serve(
     listen(&listener, Backlog::MAXCONN)?;
     listener.set_nonblocking(true)?;
     let local = listener.local_addr()?;
-    server::spawn(listener, acceptor, Arc::new(answer))?;
+    server::spawn(purpose, listener, acceptor, Arc::new(answer))?;
     Ok(local)
 }
 
@@ -78,7 +83,8 @@ mod tests {
             }
             Response::text(200, "")
         };
-        let address = serve(([127, 0, 0, 1], 0).into(), Arc::default(), answer).unwrap();
+        let address =
+            serve(Purpose::Admin, ([127, 0, 0, 1], 0).into(), Arc::default(), answer).unwrap();
         let slow: Vec<_> = (0..HOST_REQUESTS_MAX).map(|_| ask(address, "/slow")).collect();
         gate.wait();
         let mut idle: Vec<_> =
@@ -105,7 +111,8 @@ mod tests {
             }
             Response::text(200, "")
         };
-        let address = serve(([127, 0, 0, 1], 0).into(), Arc::default(), answer).unwrap();
+        let address =
+            serve(Purpose::Admin, ([127, 0, 0, 1], 0).into(), Arc::default(), answer).unwrap();
         let slow = (0..REQUESTS_MAX as u8).map(|n| ask_from(1 + n % 2, address, "/slow"));
         let _slow: Vec<_> = slow.collect();
         gate.wait();
@@ -115,8 +122,10 @@ mod tests {
 
     #[test]
     fn a_crowd_pushes_out_no_other_host() {
-        let address =
-            serve(([127, 0, 0, 1], 0).into(), Arc::default(), |_| Response::text(200, "")).unwrap();
+        let address = serve(Purpose::Admin, ([127, 0, 0, 1], 0).into(), Arc::default(), |_| {
+            Response::text(200, "")
+        })
+        .unwrap();
         let mut other = TcpStream::connect(address).unwrap();
         const WITHOUT_BODY: &str = "/ HTTP/1.1\r\nContent-Length: 1\r\nRest:";
         let crowd = (0..WAITING_CLIENTS_MAX).map(|_| ask_from(2, address, WITHOUT_BODY));
@@ -129,7 +138,8 @@ mod tests {
     #[test]
     fn a_request_is_answered_or_refused_with_its_reason() {
         let echo = |request: &Request| Response::text(200, request.field("a"));
-        let address = serve(([127, 0, 0, 1], 0).into(), Arc::default(), echo).unwrap();
+        let address =
+            serve(Purpose::Admin, ([127, 0, 0, 1], 0).into(), Arc::default(), echo).unwrap();
         let post = |rest: &str| format!("POST /?a=query HTTP/1.1\r\n{rest}");
         let chunked = |rest: &str| post(&format!("Transfer-Encoding: chunked\r\n\r\n{rest}"));
         for (request, status, end) in [
@@ -163,15 +173,20 @@ mod tests {
             Response::text(200, "")
         };
         assert_eq!(
-            status(ask(serve(([127, 0, 0, 1], 0).into(), Arc::default(), slow).unwrap(), "/")),
+            status(ask(
+                serve(Purpose::Admin, ([127, 0, 0, 1], 0).into(), Arc::default(), slow).unwrap(),
+                "/"
+            )),
             "200"
         );
     }
 
     #[test]
     fn a_client_that_dribbles_is_hung_up_on() {
-        let address =
-            serve(([127, 0, 0, 1], 0).into(), Arc::default(), |_| Response::text(200, "")).unwrap();
+        let address = serve(Purpose::Admin, ([127, 0, 0, 1], 0).into(), Arc::default(), |_| {
+            Response::text(200, "")
+        })
+        .unwrap();
         let (mut slow, begun) = (TcpStream::connect(address).unwrap(), Instant::now());
         while slow.write_all(b"G").is_ok() {
             assert!(begun.elapsed() < TRANSFER_TIME_MAX * 5, "it is listened to for ever");

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use client::admin::{Error, Result, Target, address};
+use config::listeners::REGISTRY_NAME;
 use engine::ids::BrokerId;
 use net::process::Node;
 use wire::metadata::MetadataRequest;
@@ -29,7 +30,8 @@ pub(crate) fn of_node(node: &Node) -> Result<Target> {
             config.security.listeners.get(name).map(|it| it.protocol).unwrap_or_default();
         (protocol.has_tls(), protocol.has_sasl()) == (has_tls, target.connector.sasl("").is_some())
     };
-    let listeners = config.listeners.iter().zip(0..).filter(|it| fits(&it.0.name));
+    let listeners = config.listeners.iter().zip(0..);
+    let listeners = listeners.filter(|it| it.0.name != REGISTRY_NAME && fits(&it.0.name));
     let Some((_, at)) = listeners.min_by_key(|it| (Some(&it.0.name) == peers) != is_own) else {
         if is_named {
             let why = "bootstrap.servers of admin.client.config leads to no broker of this cluster";

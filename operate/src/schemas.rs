@@ -7,26 +7,27 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use client::admin::Record;
+use formats::Bundle;
 
+pub(crate) use connection::{ClientSettings, Failure, Registry, segment};
 use places::Place;
 pub(crate) use places::Places;
-pub(crate) use registry::Registry;
-use registry::{BUNDLE_BYTES_MAX, Bundle, Format, Lookup};
+use registry::BUNDLE_BYTES_MAX;
+pub(crate) use registry::{Reference, Stored, Version, imported_subject};
 use worker::Worker;
 
-#[cfg(feature = "schemas")]
-mod avro;
+mod connection;
 mod places;
-#[cfg(feature = "schemas")]
-mod protobuf;
 mod registry;
 pub(crate) mod worker;
 
 /// Beyond this many schemas, or the bytes of the largest one, a decoder forgets all and begins anew.
 const SCHEMAS_MAX: usize = 1_000;
+/// An id that the registry lacked is asked for again after so long. A link may bring it later than its records.
+const UNKNOWN_FOR: Duration = Duration::from_secs(1);
 /// The bytes of a 64-bit number. From 16,777,216 on, it begins like the id of a schema.
 const NUMBER_BYTES: usize = 8;
 
@@ -110,6 +111,7 @@ struct Known {
     bundle: Result<Bundle, Undecoded>,
     /// Whether it is registered for the topic's keys, once that was asked.
     is_of_keys: Option<bool>,
+    asked_at: Instant,
 }
 
 impl Decoder {
@@ -137,13 +139,16 @@ impl Decoder {
     fn confirm_key(&mut self, name: &(SchemaId, String), topic: &str) -> Result<(), Undecoded> {
         self.look_up(name)?;
         let known = self.schemas.get_mut(name).expect("it was looked up");
-        if let Err(unknown @ Undecoded::Unknown(_)) = &known.bundle {
-            return Err(unknown.clone());
+        match &known.bundle {
+            Err(unknown @ Undecoded::Unknown(_)) => return Err(unknown.clone()),
+            // The id is that of a topic which the client may not see.
+            Err(Undecoded::Registry(_)) => return Err(Undecoded::Ambiguous(name.0)),
+            _ => {}
         }
         if known.is_of_keys.is_none() {
             self.outage.clone().map_or(Ok(()), Err)?;
             let subjects = match self.registry.subjects(name.0, &name.1) {
-                Err(Lookup::Failed(why)) => {
+                Err(Failure::Unavailable(why)) => {
                     return Err(self.outage.insert(Undecoded::Registry(why)).clone());
                 }
                 subjects => subjects.unwrap_or_default(),
@@ -168,15 +173,20 @@ impl Decoder {
             let late = || Undecoded::Invalid(id, "the time for this page is over".into());
             return Err(self.outage.clone().unwrap_or_else(late));
         }
-        if self.schemas.contains_key(name) {
+        let is_current = |it: &Known| {
+            !matches!(it.bundle, Err(Undecoded::Unknown(_))) || it.asked_at.elapsed() < UNKNOWN_FOR
+        };
+        if self.schemas.get(name).is_some_and(is_current) {
             return Ok(());
         }
         self.outage.clone().map_or(Ok(()), Err)?;
         let bundle = match self.registry.bundle(id, &name.1) {
             Ok(bundle) => Ok(bundle),
-            Err(Lookup::Unknown) => Err(Undecoded::Unknown(id)),
-            Err(Lookup::Invalid(why)) => Err(Undecoded::Invalid(id, why)),
-            Err(Lookup::Failed(why)) => {
+            Err(Failure::Unknown(_)) => Err(Undecoded::Unknown(id)),
+            Err(Failure::Invalid(why)) => Err(Undecoded::Invalid(id, why)),
+            // That says nothing about other ids, so it is no outage.
+            Err(Failure::Denied(why)) => Err(Undecoded::Registry(why)),
+            Err(Failure::Unavailable(why)) => {
                 return Err(self.outage.insert(Undecoded::Registry(why)).clone());
             }
         };
@@ -186,7 +196,8 @@ impl Decoder {
             self.worker = Worker::new(self.places.worker_bytes);
         }
         self.bytes += bytes;
-        let known = Known { number: self.schemas.len(), bundle, is_of_keys: None };
+        let number = self.schemas.get(name).map_or(self.schemas.len(), |it| it.number);
+        let known = Known { number, bundle, is_of_keys: None, asked_at: Instant::now() };
         self.schemas.insert(name.clone(), known);
         Ok(())
     }
@@ -195,10 +206,7 @@ impl Decoder {
         self.look_up(name)?;
         let (id, known) = (name.0, &self.schemas[name]);
         let bundle = known.bundle.as_ref().map_err(Clone::clone)?;
-        let json = match bundle.format {
-            Format::Json => checked_json(payload),
-            _ => self.worker.decode((known.number, bundle), payload),
-        };
+        let json = self.worker.decode((known.number, bundle), payload);
         let json = json.map_err(|why| Undecoded::Invalid(id, why))?;
         Ok(Decoded { id, format: bundle.format.name(), json })
     }
@@ -224,13 +232,6 @@ fn framed(record: &Record, header: &str, bytes: &[u8]) -> Option<(SchemaId, Vec<
     // Registries count from 1 within an `int`. A small 64-bit number begins with five zeros.
     let is_possible = !matches!(id, SchemaId::Number(0 | 0x8000_0000..));
     is_possible.then(|| (id, [rest, payload].concat()))
-}
-
-/// The payload of JSON Schema is JSON already. It is not validated, so its `$ref`s are never followed.
-fn checked_json(payload: &[u8]) -> Result<String, String> {
-    let text = str::from_utf8(payload).map_err(|error| error.to_string())?;
-    serde_json::from_str::<serde::de::IgnoredAny>(text).map_err(|error| error.to_string())?;
-    Ok(text.replace(['\n', '\r'], " "))
 }
 
 #[test]

@@ -121,8 +121,10 @@ fn forbidden_names(source: &Source) -> Vec<usize> {
 /// Names with a private word for a thing that Kafka or the field has a name for.
 fn private_words(source: &Source) -> Vec<usize> {
     const WORDS: &str = "abreast beaten council desk door doors draft duties duty judge picture pulse scene seat tend vigil";
-    let is_private =
-        |name| parts(name).iter().any(|part| WORDS.split(' ').any(|word| word == part));
+    // The versions of JSON Schema are called drafts.
+    let is_term = |word| word == "draft" && source.path.starts_with("registry/formats/src/json");
+    let is_banned = |part: &String| WORDS.split(' ').any(|word| word == part && !is_term(word));
+    let is_private = |name| parts(name).iter().any(is_banned);
     source.words().into_iter().filter(|(_, name)| is_private(name)).map(|(line, _)| line).collect()
 }
 

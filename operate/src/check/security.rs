@@ -99,6 +99,8 @@ pub(crate) fn run(resolved: &Resolved, now: i64) -> Report {
         }
         report.console(config, is_local(host_of(address)));
     }
+    #[cfg(feature = "registry")]
+    report.registry(config);
     report.permissions(settings);
     report.files(resolved);
     report.text += &format!("\nDangers: {}. Warnings: {}.", report.dangers, report.warnings);
@@ -202,6 +204,36 @@ impl Report {
         }
         if !is_local && !config.admin.has_tls {
             self.find(true, "The console is plain HTTP: records and passwords travel in clear text. Set admin.listener=https://HOST:PORT, or keep it on loopback.");
+        }
+    }
+
+    #[cfg(feature = "registry")]
+    fn registry(&mut self, config: &BrokerConfig) {
+        let Some(listener) = crate::built_in::listener(config) else { return };
+        self.head(&format!("Schema registry on {}:{}", listener.host, listener.port));
+        let (name, inbound, has_tls) =
+            match crate::built_in::choose(config, listener.scheme.as_deref()) {
+                Ok(chosen) => chosen,
+                Err(why) => return self.find(true, &format!("The node does not start: {why}.")),
+            };
+        self.say(&format!("It has the users of the listener {name}."));
+        let is_far = !is_local(&listener.host);
+        let asks = inbound.tls.is_some_and(|tls| tls.client_auth == ClientAuth::Required);
+        let settings = &config.security;
+        let is_open = !settings.authorizer
+            || settings.allow_if_no_acl
+            || settings.super_users.contains(&Principal::anonymous().name);
+        if !is_far {
+            self.say("Only this machine can connect.");
+        } else if inbound.protocol.has_sasl() && !has_tls {
+            self.find(true, "It is plain HTTP, so passwords and tokens travel in clear text, also those of SCRAM users.");
+        } else if !inbound.protocol.has_sasl() && !asks && is_open {
+            self.find(
+                true,
+                "Anybody who connects is User:ANONYMOUS, and may read, add and delete schemas.",
+            );
+        } else if !has_tls {
+            self.warn("Nothing is encrypted.");
         }
     }
 

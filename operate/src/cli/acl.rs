@@ -83,7 +83,7 @@ struct Rules {
     deny: bool,
 }
 
-fn principal(text: &str) -> Result<String, &'static str> {
+pub(crate) fn principal(text: &str) -> Result<String, &'static str> {
     match text {
         "" => Err("the principal is empty"),
         _ if text.contains(':') => Ok(text.into()),
@@ -91,7 +91,7 @@ fn principal(text: &str) -> Result<String, &'static str> {
     }
 }
 
-fn operation(text: &str) -> Result<Operation, String> {
+pub(crate) fn operation(text: &str) -> Result<Operation, String> {
     let all = || (0..i8::MAX).filter_map(Operation::of_code);
     let found = all().find(|it| name(Some(it)).eq_ignore_ascii_case(&text.replace(['-', '_'], "")));
     found.ok_or_else(|| format!("expected one of {}", list(all().map(Some).map(name))))
@@ -104,9 +104,17 @@ impl Line {
         let (values, text) = match self.verb {
             Verb::List(rules) => show(&acls::describe(admin, &rules.filters(MATCH, ANY)?)?),
             Verb::Add(rules) => {
-                let added = add(admin, &rules.filters(literal, allow)?)?;
-                let (values, table) = show(&added);
-                (values, format!("{table}\n\nAdded {}.", plural(added.len(), "rule")))
+                let filters = rules.filters(literal, allow)?;
+                // A client may have the right to add rules, but not to see them.
+                let before = acls::describe(admin, &filters).unwrap_or_default();
+                let asked = add(admin, &filters)?;
+                let (values, table) = show(&asked);
+                let added = format!("Added {}.", plural(asked.difference(&before).count(), "rule"));
+                let known = match asked.intersection(&before).count() {
+                    0 => String::new(),
+                    count => format!(" The cluster had {} already.", plural(count, "rule")),
+                };
+                (values, format!("{table}\n\n{added}{known}"))
             }
             Verb::Remove { rules, confirm } => {
                 let filters = rules.filters(literal, allow)?;

@@ -18,7 +18,7 @@ use crate::balance::{BalanceError, execute, throttle};
 const MOVES_SHOWN: usize = 20;
 
 #[derive(clap::Args, Debug)]
-pub(super) struct Pace {
+pub(crate) struct Pace {
     /// Show the plan, and change nothing
     #[arg(long)]
     pub dry_run: bool,
@@ -122,12 +122,12 @@ impl MoveOne {
 
 impl Pace {
     /// The cluster now, with the operator's limit for its disks.
-    pub(super) fn layout(&self, admin: &mut Admin) -> Outcome<Layout> {
+    pub(crate) fn layout(&self, admin: &mut Admin) -> Outcome<Layout> {
         Ok(Layout { fill_max: FillMax(self.fill_max), ..observe::layout(admin)? })
     }
 
     /// Waits for the wave of an interrupted run, and takes back its throttles.
-    pub(super) fn resume(&self, admin: &mut Admin) -> Outcome<Layout> {
+    pub(crate) fn resume(&self, admin: &mut Admin) -> Outcome<Layout> {
         let (began, mut has_told) = (Instant::now(), false);
         output::progress("waiting", |_| {
             loop {
@@ -165,7 +165,7 @@ impl Pace {
     }
 
     /// Runs all waves of a plan, with a progress bar.
-    pub(super) fn execute(
+    pub(crate) fn execute(
         &self,
         admin: &mut Admin,
         plan: &Plan,

@@ -1,6 +1,7 @@
 //! `ringbolt consume`: prints records. Only with `--group` or `--share-group` it joins a group, and changes its offsets.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 use std::os::fd::AsFd as _;
 use std::time::{Duration, Instant};
@@ -68,6 +69,7 @@ impl Cursor {
 Examples:
   ringbolt consume hits -o -10 --follow
   ringbolt consume hits --since '2h ago' -f '%d %p@%o %k: %s\n'
+  ringbolt consume hits --since 2026-12-25T08:00 --until 2026-12-25T09:00 --key alice
   ringbolt consume hits -p 3 --at-group billing -n 1 --format json
   ringbolt consume hits --group billing --follow
   ringbolt consume orders --schema-registry http://localhost:8081
@@ -87,6 +89,13 @@ pub(super) struct Line {
     /// Begin at a time: 2026-12-25T08:30 (UTC unless it has a zone), or "2h ago"
     #[arg(long, group = "start", value_name = "TIME", allow_hyphen_values = true, value_parser = topic::time)]
     since: Option<i64>,
+    /// Print only the records whose timestamps are before a time
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = topic::time)]
+    #[arg(conflicts_with_all = ["group", "share_group", "follow"])]
+    until: Option<i64>,
+    /// Print only the records with this key, as it is stored or as it is decoded
+    #[arg(short, long, conflicts_with_all = ["group", "share_group"])]
+    key: Option<OsString>,
     /// Begin at the committed offsets of this group, and leave them as they are
     #[arg(long, group = "start", value_name = "GROUP")]
     at_group: Option<String>,
@@ -141,6 +150,9 @@ impl Line {
     }
 
     fn consume(&self) -> Outcome {
+        if self.since.zip(self.until).is_some_and(|(since, until)| until <= since) {
+            return Err("--until must be later than --since".into());
+        }
         let admin = &mut self.connection.admin()?;
         let ids = topic::select(&topic::find(admin, &self.topic)?, &self.partition)?;
         if self.count == Some(0) {
@@ -243,7 +255,11 @@ impl Line {
     ) -> Outcome<u64> {
         let options = FetchOptions {
             bytes_max: 4 << 20,
-            records_max: cursor.left,
+            records_max: if self.key.is_some() || self.until.is_some() {
+                usize::MAX
+            } else {
+                cursor.left
+            },
             wait: cursor.wait,
             read_committed: !self.read_uncommitted,
         };
@@ -255,6 +271,7 @@ impl Line {
             let next = match fetched {
                 Ok(mut fetched) => {
                     fetched.records.retain(|record| record.offset < cursor.ends[&id]);
+                    fetched.records = self.matching(&id, fetched.records)?;
                     let next =
                         fetched.records.get(cursor.left).map_or(fetched.next, |it| it.offset);
                     fetched.records.truncate(cursor.left);
@@ -293,6 +310,27 @@ impl Line {
             None => {}
         }
         Ok(passed)
+    }
+
+    /// The records that `--until` and `--key` let through. Producers choose the times and the partitions, so a match may
+    /// be anywhere. A span of time has no record from before its beginning, either.
+    fn matching(&self, id: &TopicPartition, mut records: Vec<Record>) -> Outcome<Vec<Record>> {
+        if let Some(until) = self.until {
+            records.retain(|it| (self.since.unwrap_or(i64::MIN)..until).contains(&it.timestamp));
+        }
+        let Some(key) = self.key.as_ref().map(|it| it.as_encoded_bytes()) else {
+            return Ok(records);
+        };
+        let mut matching = Vec::new();
+        for record in records {
+            let is_decoded = |schemas: &Schemas| schemas.has_key(id, &record, key);
+            if record.key.as_deref() == Some(key)
+                || self.schemas.as_deref().map_or(Ok(false), is_decoded)?
+            {
+                matching.push(record);
+            }
+        }
+        Ok(matching)
     }
 
     /// Appends a record to `out`.

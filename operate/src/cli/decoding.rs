@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use client::admin::{Record, TopicPartition};
 use config::units::plural;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{Connection, Outcome, output, records};
-use crate::schemas::{Decoded, Decoder, Decoding, Places, Registry, Undecoded};
+use super::{Connection, Outcome, output, records, registry};
+use crate::schemas::{Decoded, Decoder, Decoding, Places, Undecoded};
 
 /// Most different reasons that are printed.
 const REASONS_MAX: usize = 20;
@@ -19,7 +19,7 @@ pub(super) struct SchemaFlags {
     /// Print Avro, Protobuf and JSON Schema as JSON, through this registry
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
-    /// The same through schema.registry.url of --command-config
+    /// The same through schema.registry.url of --command-config, or else the cluster's own registry
     #[arg(long)]
     decode: bool,
 }
@@ -30,7 +30,7 @@ impl SchemaFlags {
         if !self.decode && self.schema_registry.is_none() {
             return Ok(None);
         }
-        let registry = Registry::new(self.schema_registry.as_deref(), connection.file())?;
+        let registry = registry::open(self.schema_registry.as_deref(), connection)?;
         let decoder = RefCell::new(Decoder::new(registry, Places::of_command()));
         Ok(Some(Schemas { decoder, told: RefCell::default(), failures: Cell::new(0) }))
     }
@@ -72,9 +72,37 @@ impl Schemas {
         Ok(format!("{}{text}}}", rest.to_string().strip_suffix('}').unwrap_or_default()))
     }
 
+    /// Whether a record's key decodes to this JSON, or to this string.
+    pub(super) fn has_key(
+        &self,
+        id: &TopicPartition,
+        record: &Record,
+        wanted: &[u8],
+    ) -> Outcome<bool> {
+        let decoding = self.decoder.borrow_mut().key(&id.topic, record);
+        let Some(key) = self.checked(id, record, "key", decoding)? else { return Ok(false) };
+        let key: Value = serde_json::from_str(&key.json)?;
+        Ok(key.as_str().map(str::as_bytes) == Some(wanted)
+            || serde_json::from_slice::<Value>(wanted).is_ok_and(|it| it == key))
+    }
+
     /// Fails only if the registry does: nothing is printed or committed that a later run would decode.
     fn decode(&self, id: &TopicPartition, record: &Record) -> Outcome<[Option<Decoded>; 2]> {
-        let checked = |name: &str, decoding: Decoding| match decoding.transpose() {
+        let mut decoder = self.decoder.borrow_mut();
+        Ok([
+            self.checked(id, record, "key", decoder.key(&id.topic, record))?,
+            self.checked(id, record, "value", decoder.value(&id.topic, record))?,
+        ])
+    }
+
+    fn checked(
+        &self,
+        id: &TopicPartition,
+        record: &Record,
+        name: &str,
+        decoding: Decoding,
+    ) -> Result<Option<Decoded>, Undecoded> {
+        match decoding.transpose() {
             Err(error @ Undecoded::Registry(_)) => Err(error),
             Err(why) => {
                 // A key is often a plain number, which may begin like the id of a schema.
@@ -90,12 +118,7 @@ impl Schemas {
                 Ok(None)
             }
             decoded => decoded,
-        };
-        let mut decoder = self.decoder.borrow_mut();
-        Ok([
-            checked("key", decoder.key(&id.topic, record))?,
-            checked("value", decoder.value(&id.topic, record))?,
-        ])
+        }
     }
 
     /// Fails if anything has stayed undecoded.

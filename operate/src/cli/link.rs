@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use client::admin;
-use client::admin::{Admin, LinkStatus, Loss, OffsetSpec, Target, TopicPartition, read_settings};
+use client::admin::{
+    Admin, Broker, LinkStatus, Loss, OffsetSpec, Target, TopicPartition, read_settings,
+};
 use config::{properties, units};
 use coordinator::cluster::access::Hidden;
 use coordinator::cluster::links::{Link, MirrorState};
@@ -177,10 +179,19 @@ fn connect(path: &Path, link: &mut Link, connection: &Connection) -> Outcome<Adm
         return Err(format!("{} lacks bootstrap.servers", path.display()).into());
     }
     link.client = Hidden(portable(&read_settings(path)?)?.into_bytes());
-    let timeout = connection.admin()?.target().timeout;
-    let mut source = Admin::new(Target { timeout, ..link::source_of(link)? });
+    let mut local = connection.admin()?;
+    let mut source =
+        Admin::new(Target { timeout: local.target().timeout, ..link::source_of(link)? });
     let cluster = progress("Connecting to the source", |_| source.cluster());
-    link.source = cluster.map_err(|error| format!("the source in {}: {error}", path.display()))?.id;
+    let there = cluster.map_err(|error| format!("the source in {}: {error}", path.display()))?;
+    // A backup that runs elsewhere has this cluster's id, but none of its live brokers.
+    let here = local.cluster()?;
+    let is_here =
+        |it: &Broker| here.brokers.iter().any(|own| !own.fenced && own.address == it.address);
+    if there.id == here.id && there.brokers.iter().any(|it| !it.fenced && is_here(it)) {
+        return Err(format!("the source in {} is this cluster itself", path.display()).into());
+    }
+    link.source = there.id;
     Ok(source)
 }
 

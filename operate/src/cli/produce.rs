@@ -12,6 +12,7 @@ use engine::time::Timestamp;
 use nix::poll::{PollFd, PollFlags, poll};
 use serde_json::json;
 
+use super::encoding::{Encoders, EncodingFlags};
 use super::output::{self, Format};
 use super::records::{Bytes, Input, unescape};
 use super::{Connection, Outcome, config, topic};
@@ -29,6 +30,7 @@ A record that is older than the topic's retention.ms is refused, because it woul
 Examples:
   seq 1000 | ringbolt produce hits
   echo 'alice:{\"age\":7}' | ringbolt produce users -K : -H source=shell
+  echo '{\"id\":7}' | ringbolt produce orders --encode
   ringbolt consume old --format json | ringbolt produce new --from-json"
 )]
 pub(super) struct Line {
@@ -59,7 +61,11 @@ pub(super) struct Line {
     #[arg(long)]
     allow_expired: bool,
     #[command(flatten)]
+    encoding: EncodingFlags,
+    #[command(flatten)]
     connection: Connection,
+    #[arg(skip)]
+    encoders: Encoders,
     #[arg(skip)]
     expiry: Option<Expiry>,
     /// The number of the topic's partitions.
@@ -87,6 +93,7 @@ impl Line {
         let topic = topic::find(&mut admin, &self.topic)?;
         topic::select(&topic, self.partition.as_slice())?;
         self.partitions = topic.partitions.len();
+        self.encoders = self.encoding.open(&self.topic, &self.connection)?;
         let configs = admin.configs(&Resource::Topic(self.topic.clone())).unwrap_or_default();
         let limit = config::value(&configs, "max.message.bytes").and_then(|it| it.parse().ok());
         self.expiry = (!self.allow_expired).then(|| admin.expiry(&self.topic));
@@ -157,12 +164,13 @@ impl Line {
         }
         line = line.strip_suffix(b"\r").unwrap_or(line);
         // Elsewhere it is a record with an empty value.
+        let is_json = self.from_json || self.encoders.encodes_values() && !self.tombstones;
         if line.trim_ascii().is_empty()
-            && (self.from_json || self.key_separator.is_some() && line.is_empty())
+            && (is_json || self.key_separator.is_some() && line.is_empty())
         {
             return Ok(());
         }
-        let read = match self.parse(line) {
+        let read = match self.parse(line).and_then(|read| self.completed(read)) {
             Ok(read) => read,
             Err(why) => {
                 producer.flush()?;
@@ -188,15 +196,18 @@ impl Line {
             self.header.iter().map(|(name, value)| (name.as_str(), Some(value.as_bytes())));
         let record = NewRecord {
             timestamp: Timestamp(timestamp),
-            key: read.key.as_ref().map(|it| &it.0[..]).or(self.key.as_deref().map(str::as_bytes)),
-            value: read
-                .value
-                .as_ref()
-                .map(|it| &it.0[..])
-                .filter(|it| !(self.tombstones && it.is_empty())),
+            key: read.key.as_ref().map(|it| &it.0[..]),
+            value: read.value.as_ref().map(|it| &it.0[..]),
             headers: &Vec::from_iter(own.chain(common)),
         };
         Ok(producer.send(self.partition.or_else(|| self.source_partition(&read)), &record)?)
+    }
+
+    /// A record with all that the flags say about its key and its value.
+    fn completed(&self, mut read: Input) -> Result<Input, String> {
+        read.key = read.key.or_else(|| Some(Bytes(self.key.clone()?.into_bytes())));
+        read.value.take_if(|it| self.tombstones && it.0.is_empty());
+        self.encoders.apply(&mut read.key, &mut read.value).map(|()| read)
     }
 
     /// The partition that a line names. Its producer may have had another partitioner, and a key must stay with its later

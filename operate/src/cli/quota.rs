@@ -2,11 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use client::admin::principals::DEFAULT_ENTITY;
-use client::admin::{To, check, principals};
+use client::admin::principals::{self, DEFAULT_ENTITY};
 use serde_json::json;
-use wire::client_quotas::{AlterClientQuotasRequest, Alteration, EntityPart, QuotaOp};
-use wire::message::Float;
 
 use super::output::{list, progress, table};
 use super::{Connection, Outcome, config};
@@ -81,36 +78,15 @@ impl Line {
             }
         };
         let parts = [("user", &entity.user), ("client-id", &entity.client_id), ("ip", &entity.ip)];
-        let parts = Vec::from_iter(parts.into_iter().filter_map(|(entity_type, name)| {
-            Some(EntityPart {
-                entity_type,
-                entity_name: Some(name.as_deref()?).filter(|it| *it != DEFAULT_ENTITY),
-            })
+        let entity = Vec::from_iter(parts.into_iter().filter_map(|(kind, name)| {
+            Some((kind.to_owned(), Some(name.clone()?).filter(|it| it != DEFAULT_ENTITY)))
         }));
-        let text =
-            format!("{done} {} for {}.", list(changes.keys()), list(parts.iter().map(label)));
-        let ops = changes.iter().map(|(key, value)| QuotaOp {
-            key,
-            value: Float(value.unwrap_or(0.0)),
-            remove: value.is_none(),
-        });
-        let entries = vec![Alteration { entity: parts.into(), ops: ops.collect() }].into();
-        let (mut admin, request) =
-            (self.connection.admin()?, AlterClientQuotasRequest { entries, validate_only: false });
-        progress("Changing quotas", |_| {
-            admin.call(To::Any, &request, |response| {
-                response
-                    .entries
-                    .iter()
-                    .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
-            })
-        })?;
+        let labels = entity.chunks(1).map(principals::entity_label);
+        let text = format!("{done} {} for {}.", list(changes.keys()), list(labels));
+        let admin = &mut self.connection.admin()?;
+        progress("Changing quotas", |_| principals::alter_quotas(admin, &entity, &changes, false))?;
         self.connection.show(&changes, text)
     }
-}
-
-fn label(part: &EntityPart<'_>) -> String {
-    format!("{}={}", part.entity_type, part.entity_name.unwrap_or(DEFAULT_ENTITY))
 }
 
 fn list_all(connection: &Connection) -> Outcome {

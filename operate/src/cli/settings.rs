@@ -12,11 +12,14 @@ use config::{Inputs, Resolved, Source, log, resolve, security_settings, variable
 use super::Outcome;
 
 /// The defaults of `--dev`. On loopback, the console is on by itself.
-const DEV: [(&str, &str); 3] = [
+const DEV: [(&str, &str); 4] = [
     ("admin.listener", "127.0.0.1:9644"),
+    DEV_REGISTRY,
     ("group.initial.rebalance.delay.ms", "0"),
     ("group.streams.initial.rebalance.delay.ms", "0"),
 ];
+
+const DEV_REGISTRY: (&str, &str) = ("schema.registry.listener", "127.0.0.1:8081");
 
 /// The settings that the package installs and its unit runs.
 pub(super) const INSTALLED: &str = "/etc/ringbolt/ringbolt.properties";
@@ -49,7 +52,7 @@ pub(super) struct Flags {
     /// Take KAFKA_*, KAFKA_CFG_* and CLUSTER_ID as settings, as Kafka's container images do
     #[arg(long)]
     kafka_variables: bool,
-    /// For development: loopback only, the console at http://127.0.0.1:9644, groups start at once
+    /// For development: loopback only, the console at http://127.0.0.1:9644, the schema registry on port 8081, groups start at once
     #[arg(long)]
     dev: bool,
     /// For tests: as --dev, with a free port, no console, and a temporary directory that goes when it stops
@@ -138,7 +141,7 @@ impl Flags {
         with(
             defaults
                 .iter()
-                .filter(|it| is_unset(it.0))
+                .filter(|it| is_unset(it.0) && (**it != DEV_REGISTRY || may_run_dev_registry()))
                 .map(|it| (flag, it.0, it.1.into()))
                 .collect(),
         )
@@ -170,6 +173,19 @@ impl Flags {
         .filter_map(|(flag, setting, value)| Some((flag, setting, value?)))
         .collect()
     }
+}
+
+/// Many programs use the registry's port, such as another registry for the same broker. `--dev` starts beside them.
+fn may_run_dev_registry() -> bool {
+    let (name, address) = DEV_REGISTRY;
+    let bound = std::net::TcpListener::bind(address);
+    bound
+        .inspect_err(|error| {
+            tracing::warn!(
+                "no schema registry runs on {address}: {error}; {name} chooses another port"
+            )
+        })
+        .is_ok_and(|_| cfg!(feature = "registry"))
 }
 
 fn variables() -> Vec<(String, String)> {

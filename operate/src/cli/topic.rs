@@ -10,8 +10,9 @@ use client::admin::{Admin, NewTopic, OffsetSpec, Topic, TopicPartition, all};
 use serde_json::json;
 use wire::ErrorCode;
 
-use super::output::{Confirm, DRY_RUN, list, progress, table};
+use super::output::{Confirm, DRY_RUN, list, note, progress, table};
 use super::{Connection, Outcome, config};
+use crate::declared::{model, observe, plan};
 
 mod alter;
 mod restore;
@@ -48,7 +49,7 @@ enum Verb {
         partitions: Option<i32>,
         #[command(flatten)]
         layout: Layout,
-        /// Succeed if the topic exists, and leave it as it is
+        /// Succeed if the topic exists, and leave it as it is; a warning names each difference
         #[arg(long)]
         if_not_exists: bool,
         #[command(flatten)]
@@ -120,6 +121,7 @@ impl Line {
                     Err(error)
                         if if_not_exists && error.code() == Some(ErrorCode::TopicAlreadyExists) =>
                     {
+                        layout.tell_differences(admin, &topic, partitions);
                         "Kept"
                     }
                     created => created.map(|()| "Created")?,
@@ -144,6 +146,26 @@ impl Line {
 }
 
 impl Layout {
+    /// Warns where a topic that exists is not as it was asked for.
+    fn tell_differences(&self, admin: &mut Admin, name: &str, partitions: Option<i32>) {
+        let replicas = self.replication_factor.map(|it| (it, it));
+        let wanted =
+            model::Topic { partitions, replicas, config: self.config.iter().cloned().collect() };
+        match observe::topics(admin, Some(&[name])).map(|mut all| all.remove(name)) {
+            Ok(found) => {
+                let mut found = found.unwrap_or_default();
+                found.config.retain(|name, _| wanted.config.contains_key(name));
+                for step in plan::of_topic(name, &wanted, &found) {
+                    note(format!(
+                        "Warning: {name} exists, and did not get this change: {}.",
+                        step.words().3
+                    ));
+                }
+            }
+            Err(error) => note(format!("Warning: {name} exists, and was not compared: {error}")),
+        }
+    }
+
     pub(super) fn create(
         &self,
         admin: &mut Admin,

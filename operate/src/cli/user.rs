@@ -4,16 +4,17 @@ use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
 use client::admin;
 use client::admin::principals::credentials;
-use client::admin::{Admin, To, check, principals};
-use security::scram::{Credential, Hash, ITERATIONS_MAX, ITERATIONS_MIN};
+use client::admin::{Admin, To, check};
+use security::scram::{Credential, ITERATIONS_MAX, ITERATIONS_MIN};
 use serde_json::json;
 use wire::scram_credentials::{AlterUserScramCredentialsRequest, Deletion, Upsertion};
 
 use super::output::{Confirm, list, progress, table};
 use super::{Connection, Outcome};
+use crate::declared::model::Mechanism;
 
 /// Longest password, in bytes.
-const PASSWORD_BYTES_MAX: usize = 4096;
+pub(crate) const PASSWORD_BYTES_MAX: usize = 4096;
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Line {
@@ -50,16 +51,7 @@ enum Verb {
     },
 }
 
-#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq)]
-enum Mechanism {
-    #[value(name = "SCRAM-SHA-256")]
-    Sha256 = 1,
-    #[value(name = "SCRAM-SHA-512")]
-    Sha512 = 2,
-}
-
 impl Line {
-    // A request may name a user only once, so each mechanism has its own.
     pub(super) fn run(self) -> Outcome {
         let (connection, admin) = (&self.connection, &mut self.connection.admin()?);
         match self.verb {
@@ -78,21 +70,13 @@ impl Line {
             }
             Verb::Set { user, mechanism, iterations } => {
                 let (password, mut names) = (password()?, Vec::new());
-                let both = [(Mechanism::Sha256, Hash::Sha256), (Mechanism::Sha512, Hash::Sha512)];
-                for (one, hash) in
-                    both.into_iter().filter(|it| mechanism.is_none_or(|only| only == it.0))
+                for one in
+                    Mechanism::ALL.into_iter().filter(|it| mechanism.is_none_or(|only| only == *it))
                 {
-                    let salt = &Credential::of_password(hash, password.as_bytes(), iterations).salt;
-                    let salted_password = &hash.salted(password.as_bytes(), salt, iterations);
-                    let new = Upsertion {
-                        name: &user,
-                        mechanism: one as i8,
-                        iterations: iterations as i32,
-                        salt,
-                        salted_password,
-                    };
-                    alter(admin, &[], &[new])?;
-                    names.push(principals::mechanism(one as i8));
+                    progress("Changing the user", |_| {
+                        set_password(admin, &user, &password, one, iterations)
+                    })?;
+                    names.push(one.name());
                 }
                 connection.show(
                     &json!({ "user": user, "mechanisms": names }),
@@ -106,8 +90,8 @@ impl Line {
                     return Err(format!("there is no user {user}: see `ringbolt user list`").into());
                 }
                 confirm.ask(format!("Delete the user {user}?"))?;
-                own.iter().try_for_each(|it| {
-                    alter(admin, &[Deletion { name: &user, mechanism: it.code }], &[])
+                progress("Deleting", |_| {
+                    own.iter().try_for_each(|it| delete_password(admin, &user, it.code))
                 })?;
                 connection.show(&json!({ "deleted": [user] }), format!("Deleted {user}."))
             }
@@ -115,16 +99,30 @@ impl Line {
     }
 }
 
+/// A request may name a user only once, so each mechanism has its own.
+pub(crate) fn set_password(
+    admin: &mut Admin,
+    name: &str,
+    password: &str,
+    mechanism: Mechanism,
+    iterations: u32,
+) -> admin::Result<()> {
+    let (hash, password) = (mechanism.hash(), password.as_bytes());
+    let salt = &Credential::of_password(hash, password, iterations).salt;
+    let salted_password = &hash.salted(password, salt, iterations);
+    let (mechanism, iterations) = (mechanism as i8, iterations as i32);
+    alter(admin, &[], &[Upsertion { name, mechanism, iterations, salt, salted_password }])
+}
+
+pub(crate) fn delete_password(admin: &mut Admin, name: &str, mechanism: i8) -> admin::Result<()> {
+    alter(admin, &[Deletion { name, mechanism }], &[])
+}
+
 fn alter(admin: &mut Admin, old: &[Deletion<'_>], new: &[Upsertion<'_>]) -> admin::Result<()> {
     let request =
         AlterUserScramCredentialsRequest { deletions: old.into(), upsertions: new.into() };
-    progress("Changing the user", |_| {
-        admin.call(To::Controller, &request, |response| {
-            response
-                .results
-                .iter()
-                .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
-        })
+    admin.call(To::Controller, &request, |response| {
+        response.results.iter().try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
     })
 }
 

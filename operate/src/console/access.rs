@@ -40,12 +40,7 @@ impl Identity {
     /// A client that is configured for the metrics, the balancer or links must not open the console: passwords come
     /// first, and `admin.console=auto` never uses it.
     pub(crate) fn of(config: &BrokerConfig) -> Identity {
-        let peers = config.cluster.as_ref().map(|cluster| &cluster.peer_listener);
-        // A sole listener is also that of the clients.
-        let peers = peers.filter(|_| config.listeners.len() > 1);
-        let clients =
-            (0..config.listeners.len()).filter(|at| Some(&config.listeners[*at].name) != peers);
-        let clients: Vec<_> = clients.map(|at| (at, inbound(config, at))).collect();
+        let clients = client_listeners(config);
         let asks = |it: &Inbound| it.tls.as_ref().map_or(ClientAuth::None, |tls| tls.client_auth);
         let by_password = |it| asks(it) != ClientAuth::Required && mechanisms(it).next().is_some();
         let is_open = |it| asks(it) == ClientAuth::None && !it.protocol.has_sasl();
@@ -62,6 +57,18 @@ impl Identity {
     }
 }
 
+/// The place and the security settings of each listener for clients.
+pub(crate) fn client_listeners(config: &BrokerConfig) -> Vec<(usize, Inbound)> {
+    let peers = config.cluster.as_ref().map(|cluster| &cluster.peer_listener);
+    // A sole listener is also that of the clients.
+    let peers = peers.filter(|_| config.listeners.len() > 1);
+    let clients =
+        (0..config.listeners.len()).filter(|at| Some(&config.listeners[*at].name) != peers);
+    let clients =
+        clients.filter(|at| config.listeners[*at].name != config::listeners::REGISTRY_NAME);
+    clients.map(|at| (at, inbound(config, at))).collect()
+}
+
 /// The security settings of the listener at this place.
 pub(super) fn inbound(config: &BrokerConfig, at: usize) -> Inbound {
     config.security.listeners.get(&config.listeners[at].name).cloned().unwrap_or_default()
@@ -73,7 +80,7 @@ fn mechanisms(inbound: &Inbound) -> impl Iterator<Item = Mechanism> {
 }
 
 /// The visitor's name and password (RFC 7617), once for each mechanism that may know them.
-pub(super) fn logins(request: &Request, inbound: &Inbound) -> Option<Vec<Login>> {
+pub(crate) fn logins(request: &Request, inbound: &Inbound) -> Option<Vec<Login>> {
     let (scheme, encoded) = request.header("authorization")?.split_once(' ')?;
     let text = String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()?;
     let is_sound = scheme.eq_ignore_ascii_case("basic") && !text.contains(char::is_control);

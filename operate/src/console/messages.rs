@@ -13,7 +13,7 @@ use super::needle::Needle;
 use super::search::{self, Hit, RECORDS_MAX};
 use super::view::{self, Page, count, number};
 use super::{Visit, payload};
-use crate::schemas::{Decoder, Decoding, Registry, Undecoded};
+use crate::schemas::{ClientSettings, Decoder, Decoding, Registry, Undecoded};
 
 /// Most partitions in one search. The link to the next page holds an offset for each.
 const PARTITIONS_MAX: i32 = 256;
@@ -225,12 +225,17 @@ impl Unsearched {
 }
 
 /// The decoder of one page, if the node has a registry and the visitor wants no raw format.
-fn decoder(visit: &Visit<'_>) -> std::result::Result<Option<Decoder>, String> {
-    let config::admin::RegistryConfig { url, client: file } = &visit.console.node.config.registry;
-    if url.is_none() && file.is_none() || !visit.request.field("format").is_empty() {
-        return Ok(None);
-    }
-    let mut registry = Registry::new(url.as_deref(), file.as_deref())?;
+fn decoder(visit: &mut Visit<'_>) -> std::result::Result<Option<Decoder>, String> {
+    let config::admin::RegistryConfig { url, client: file, .. } =
+        &visit.console.node.config.registry;
+    let registry = if !visit.request.field("format").is_empty() {
+        None
+    } else if url.is_some() || file.is_some() {
+        Some(Registry::new(url.as_deref(), &ClientSettings::read(file.as_deref())?)?)
+    } else {
+        super::subjects::built_in(visit).map_err(|error| error.to_string())?
+    };
+    let Some(mut registry) = registry else { return Ok(None) };
     registry.deadline = Some(Instant::now() + DECODING_TIME);
     Ok(Some(Decoder::new(registry, visit.console.decoders.clone())))
 }

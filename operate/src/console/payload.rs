@@ -72,7 +72,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Changes white space only. A parser would round large numbers, sort keys and drop doubled ones.
-fn indented(json: &str) -> String {
+pub(crate) fn indented(json: &str) -> String {
     let (mut out, mut depth, mut in_string, mut chars) =
         (String::new(), 0usize, false, json.chars());
     let new_line = |depth: usize| format!("\n{}", "  ".repeat(depth.min(INDENT_LEVELS_MAX)));

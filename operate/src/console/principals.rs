@@ -1,10 +1,8 @@
 //! The ACLs, the SCRAM users and the quotas, as far as the visitor may see them. The command line changes them.
 
-use client::admin::acls::ANY;
 use client::admin::{Result, acls, principals};
 use maud::{Markup, html};
 use wire::ErrorCode;
-use wire::alter_acls::AclFilter;
 
 use super::view::{self, Page, note};
 use super::{Visit, runbook};
@@ -16,16 +14,7 @@ const TABS: [(&str, &str); 3] =
     [("ACLs", "/access"), ("Users", "/access/users"), ("Quotas", "/access/quotas")];
 
 pub(super) fn acls(visit: &mut Visit<'_>) -> Result<Page> {
-    let all = AclFilter {
-        resource_type_filter: ANY,
-        resource_name_filter: None,
-        pattern_type_filter: ANY,
-        principal_filter: None,
-        host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
-    };
-    let content = match acls::describe(&mut visit.admin, &[all]) {
+    let content = match acls::describe(&mut visit.admin, &[acls::ALL]) {
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => note(
             "warn",
             "This broker has no authorizer.",

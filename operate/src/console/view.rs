@@ -11,11 +11,12 @@ use crate::http::Request;
 const ROWS_MAX: usize = 100;
 
 /// Name, path, and the key that follows `g`.
-const SECTIONS: [(&str, &str, char); 8] = [
+const SECTIONS: [(&str, &str, char); 9] = [
     ("Overview", "/", 'o'),
     ("Brokers", "/brokers", 'b'),
     ("Topics", "/topics", 't'),
     ("Groups", "/groups", 'g'),
+    ("Schemas", "/schemas", 's'),
     ("Top", "/top", 'p'),
     ("Links", "/links", 'l'),
     ("Access", "/access", 'a'),

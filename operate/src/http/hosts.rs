@@ -17,6 +17,7 @@ impl Hosts {
     pub(crate) fn new(config: &BrokerConfig, address: SocketAddr) -> Hosts {
         let mut names = vec!["localhost".to_owned()];
         names.extend(config.admin.listener.iter().map(|it| it.0.clone()));
+        names.extend(config.registry.listener.iter().map(|it| it.host.clone()));
         names.extend(config.advertised.iter().map(|it| it.host.clone()));
         names.extend(nix::unistd::gethostname().ok().and_then(|it| it.into_string().ok()));
         Hosts { names, is_loopback: address.ip().is_loopback() }
@@ -38,12 +39,21 @@ impl Hosts {
             || request.header("host").is_none()
             || !self.is_loopback && !is_from_browser(request)
     }
+
+    /// The same for a schema registry that asks for no login. JavaScript's serializers send `Accept-Language`, too.
+    #[cfg(feature = "registry")]
+    pub(crate) fn may_use_registry(&self, request: &Request) -> bool {
+        self.may_monitor(request) || !self.is_loopback && !has_agent_of_browser(request)
+    }
+}
+
+fn has_agent_of_browser(request: &Request) -> bool {
+    request.header("user-agent").is_some_and(|it| it.starts_with("Mozilla/"))
 }
 
 /// A page can change a browser's `User-Agent` and `Accept-Language`, but cannot take the latter out of a request.
 fn is_from_browser(request: &Request) -> bool {
-    request.header("user-agent").is_some_and(|it| it.starts_with("Mozilla/"))
-        || request.header("accept-language").is_some()
+    has_agent_of_browser(request) || request.header("accept-language").is_some()
 }
 
 /// The answer to a request for a foreign name.
@@ -74,7 +84,7 @@ mod tests {
             ),
         ] {
             let lines = headers.iter().map(|(name, value)| (*name, value.as_bytes()));
-            let request = Request::new("GET", "/metrics", lines, &[], peer);
+            let request = Request::new("GET", "/metrics", lines, Vec::new(), peer);
             let admits = |ip: [u8; 4]| {
                 Hosts::new(&BrokerConfig::default(), (ip, 9644).into()).may_monitor(&request)
             };

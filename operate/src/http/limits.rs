@@ -27,7 +27,7 @@ pub(super) const OWN_ALLOWANCE: [&str; 3] = ["/metrics", "/readyz", "/assets/"];
 pub(super) const TRANSFER_TIME_MAX: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 10 });
 
 /// A host's request counts as in progress until all clones of this are dropped.
-pub(super) type Permit = Arc<IpAddr>;
+type Permit = Arc<IpAddr>;
 
 /// The requests in progress, by allowance.
 #[derive(Default)]

@@ -5,7 +5,10 @@ use std::sync::OnceLock;
 
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
+use security::Principal;
 
+/// The content type of a schema registry.
+pub(crate) const REGISTRY_JSON: &str = "application/vnd.schemaregistry.v1+json";
 /// Longest head of a request, in bytes.
 pub(super) const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Most header lines.
@@ -38,15 +41,19 @@ pub(super) fn check_body_length(target: &str, bytes: usize) -> Result<(), Respon
 
 /// A whole request.
 pub(crate) struct Request {
-    /// GET, HEAD or POST.
+    /// On the admin listener, GET, HEAD or POST.
     pub method: String,
     /// The target without its query.
     pub path: String,
+    /// The query, without its question mark.
+    pub query: String,
+    pub body: Vec<u8>,
+    /// The principal of the client's certificate, or why it has none. Without a certificate, it is anonymous.
+    pub certificate: Result<Principal, String>,
     /// The client's address.
     pub peer: SocketAddr,
     headers: Vec<(String, Vec<u8>)>,
-    form: Vec<u8>,
-    /// Read from `form` by the thread that answers, not by the one that all requests share.
+    /// Read by the thread that answers, not by the one that all requests share.
     fields: OnceLock<Vec<(String, String)>>,
 }
 
@@ -55,7 +62,7 @@ impl Request {
         method: &str,
         target: &str,
         headers: impl Iterator<Item = (&'h str, &'h [u8])>,
-        body: &[u8],
+        body: Vec<u8>,
         peer: SocketAddr,
     ) -> Request {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -64,7 +71,9 @@ impl Request {
             path: path.into(),
             peer,
             headers: headers.map(|(name, value)| (name.into(), value.into())).collect(),
-            form: if method == "POST" { body } else { query.as_bytes() }.to_vec(),
+            query: query.into(),
+            body,
+            certificate: Ok(Principal::anonymous()),
             fields: OnceLock::new(),
         }
     }
@@ -78,7 +87,8 @@ impl Request {
     /// The fields of a POST's form, or else of the query.
     pub(crate) fn fields(&self) -> &[(String, String)] {
         self.fields.get_or_init(|| {
-            form_urlencoded::parse(&self.form).into_owned().take(FIELDS_MAX).collect()
+            let form = if self.method == "POST" { &self.body } else { self.query.as_bytes() };
+            form_urlencoded::parse(form).into_owned().take(FIELDS_MAX).collect()
         })
     }
 
@@ -105,6 +115,23 @@ impl Response {
     /// One line of plain text.
     pub(crate) fn text(status: u16, line: &str) -> Response {
         Response::new(status, "text/plain; charset=utf-8", format!("{line}\n"))
+    }
+
+    /// A response of the schema registry.
+    pub(crate) fn registry(status: u16, body: String) -> Response {
+        Response::new(status, REGISTRY_JSON, body)
+    }
+
+    /// One of its refusals. Some clients fail at any other body.
+    pub(crate) fn registry_error(status: u16, error_code: u32, message: &str) -> Response {
+        Response::registry(
+            status,
+            serde_json::json!({ "error_code": error_code, "message": message }).to_string(),
+        )
+    }
+
+    pub(super) fn body_bytes(&self) -> usize {
+        self.body.len()
     }
 
     /// The refusal of all methods but the `allowed` ones.
@@ -135,7 +162,8 @@ mod tests {
 
     #[test]
     fn the_thread_that_all_requests_share_reads_no_form() {
-        let request = Request::new("GET", "/?a=b", [].into_iter(), b"", ([127, 0, 0, 1], 1).into());
+        let request =
+            Request::new("GET", "/?a=b", [].into_iter(), Vec::new(), ([127, 0, 0, 1], 1).into());
         assert!(request.fields.get().is_none());
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use client::admin::{Alter, Config, Error, Resource, Result, Topic};
+use config::admin::SCHEMAS_TOPIC;
 use coordinator::cluster::Overrides;
 use coordinator::cluster::links::{Link, MirrorState};
 use coordinator::cluster::names::is_internal;
@@ -165,6 +166,11 @@ impl Session<'_> {
                     ..Transition::new(&topic.name, MirrorState::Failed)
                 }),
                 None if !matches(topic) || was_deleted(topic) => {}
+                None if topic.name == SCHEMAS_TOPIC && image.topic(SCHEMAS_TOPIC).is_some() => {
+                    let why = "this cluster has schemas of its own, whose ids mean other schemas than those in the \
+                               mirrors; decode those through the source's registry, and exclude this topic";
+                    blocked.insert(topic.name.clone(), why.into());
+                }
                 None if image.topic(&topic.name).is_some() => {
                     let why =
                         "a topic of this name exists here: delete it, or exclude it from the link";

@@ -11,7 +11,7 @@ const PLACES_MAX: usize = 4;
 
 /// The places for decoders.
 pub(crate) struct Places {
-    pub(super) worker_bytes: usize,
+    pub(crate) worker_bytes: usize,
     free: Mutex<usize>,
     freed: Condvar,
 }
@@ -25,8 +25,14 @@ impl Places {
         Places::new(WORKER_BYTES_MAX, 1)
     }
 
-    /// Those of a node with so much memory. Their workers get an eighth of it.
-    pub(crate) fn of_node(memory_bytes: usize) -> Arc<Places> {
+    /// Those of a node's console. The built-in registry has one more worker of their size, so they leave it half.
+    pub(crate) fn of_node(config: &config::BrokerConfig) -> Arc<Places> {
+        let parts = if config.registry.listener.is_some() { 2 } else { 1 };
+        Places::within(config.limits.memory_bytes / parts)
+    }
+
+    /// Their workers get an eighth of this memory.
+    fn within(memory_bytes: usize) -> Arc<Places> {
         let worker_bytes = (memory_bytes / 8).clamp(WORKER_BYTES_MIN, WORKER_BYTES_MAX);
         Places::new(worker_bytes, (memory_bytes / 8 / worker_bytes).clamp(1, PLACES_MAX))
     }
@@ -56,7 +62,7 @@ impl Drop for Place {
 #[test]
 fn the_workers_of_a_node_get_an_eighth_of_its_memory() {
     for (memory, count) in [(512 << 20, 1), (1 << 30, 1), (8 << 30, 2), (256 << 30, 4)] {
-        let places = Places::of_node(memory);
+        let places = Places::within(memory);
         let taken = Vec::from_iter(std::iter::from_fn(|| places.take(None)));
         assert_eq!(taken.len(), count);
         assert!(count * places.worker_bytes <= memory / 8);

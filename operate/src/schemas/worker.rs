@@ -13,20 +13,23 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use formats::{Bundle, Decoder};
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::{prctl, signal::Signal};
-
-use super::registry::Bundle;
+use rustix::process;
 
 /// The first argument of a worker. The second has the bytes of its memory.
 const ARGUMENT: &str = "--schema-worker";
 /// The time for one schema or one record.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The kinds of requests: a schema as JSON, which gets the next number; such a number; a payload.
+/// The kinds of requests: a schema as JSON, which gets the next number; such a number; a payload; a task of the
+/// built-in registry.
 const DEFINE: u8 = 0;
 const SELECT: u8 = 1;
 const DECODE: u8 = 2;
+#[cfg(feature = "registry")]
+const RUN: u8 = 3;
 /// The kinds of replies. Both carry text.
 const DONE: u8 = 0;
 const FAILED: u8 = 1;
@@ -57,7 +60,7 @@ impl Drop for Process {
 }
 
 impl Worker {
-    pub(super) fn new(memory_bytes: usize) -> Worker {
+    pub(crate) fn new(memory_bytes: usize) -> Worker {
         Worker { memory_bytes, process: None, fatal: BTreeSet::new() }
     }
 
@@ -71,13 +74,8 @@ impl Worker {
         if self.fatal.contains(&schema.0) {
             return Err(ENDED.into());
         }
-        let process = match &mut self.process {
-            Some(process) => process,
-            none => none.insert(
-                Process::start(self.memory_bytes)
-                    .map_err(|error| format!("no decoder can be started: {error}"))?,
-            ),
-        };
+        let process =
+            self.process().map_err(|error| format!("no decoder can be started: {error}"))?;
         if let Ok(outcome) = process.decode(schema, payload) {
             return outcome;
         }
@@ -86,6 +84,31 @@ impl Worker {
         }
         self.process = None;
         Err(ENDED.into())
+    }
+
+    /// The outcome of a task of the registry, as JSON. The outer error says nothing about the schema.
+    #[cfg(feature = "registry")]
+    pub(crate) fn run(&mut self, task: &[u8]) -> io::Result<Result<String, String>> {
+        let was_used = self.process.is_some();
+        let outcome = self.process()?.call(RUN, task);
+        self.process.take_if(|_| outcome.is_err());
+        match outcome {
+            Ok(outcome) => Ok(outcome),
+            // The machine may be to blame, so this does not call the schema invalid.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                Err(io::Error::other("the parser has not finished within its 5 s"))
+            }
+            // Earlier tasks may have left its memory in pieces.
+            Err(_) if was_used => self.run(task),
+            Err(_) => Ok(Err("it takes too much memory, or is nested too deeply".into())),
+        }
+    }
+
+    fn process(&mut self) -> io::Result<&mut Process> {
+        match &mut self.process {
+            Some(process) => Ok(process),
+            none => Ok(none.insert(Process::start(self.memory_bytes)?)),
+        }
     }
 }
 
@@ -105,6 +128,14 @@ impl Process {
         // The allocator would reserve 1 GiB before the limit is set, and might use all of that.
         command.env("MIMALLOC_ARENA_RESERVE", "32MiB");
         let (child, socket) = (command.spawn()?, BufReader::new(socket));
+        // It confines itself before it reads a request. This bounds its start, too.
+        let limit = Some(memory_bytes as u64);
+        let limit = process::Rlimit { current: limit, maximum: limit };
+        _ = process::prlimit(
+            Some(process::Pid::from_child(&child)),
+            process::Resource::Data,
+            limit,
+        );
         Ok(Process { child, socket, defined: BTreeMap::new(), selected: None })
     }
 
@@ -170,14 +201,11 @@ fn confine(memory_bytes: u64) -> io::Result<()> {
     Ok(setrlimit(Resource::RLIMIT_NOFILE, 0, 0)?)
 }
 
-/// Turns a payload into JSON.
-pub(super) type Parser = Box<dyn Fn(&[u8]) -> Result<String, String>>;
-
 fn serve() -> io::Result<()> {
     /// Longest JSON of one record. The caller keeps a page of those in memory.
     const JSON_BYTES_MAX: usize = 64 << 20;
     let (mut input, mut output) = (io::stdin().lock(), io::stdout().lock());
-    let (mut parsers, mut selected): (Vec<Parser>, usize) = (Vec::new(), 0);
+    let (mut parsers, mut selected): (Vec<Decoder>, usize) = (Vec::new(), 0);
     loop {
         let (kind, body) = receive(&mut input)?;
         let outcome = match kind {
@@ -190,6 +218,8 @@ fn serve() -> io::Result<()> {
                         as usize;
                 Ok(String::new())
             }
+            #[cfg(feature = "registry")]
+            RUN => serde_json::from_slice::<registry::Task>(&body)?.run(),
             _ => parsers.get(selected).ok_or(io::ErrorKind::InvalidData)?(&body),
         };
         match outcome {
@@ -200,12 +230,9 @@ fn serve() -> io::Result<()> {
     }
 }
 
-fn compile(bundle: &Bundle) -> Result<Parser, String> {
-    match bundle.format {
-        #[cfg(feature = "schemas")]
-        super::Format::Avro => super::avro::compile(bundle),
-        #[cfg(feature = "schemas")]
-        super::Format::Protobuf => super::protobuf::compile(bundle),
-        other => Err(format!("this worker has no parser for {}", other.name())),
-    }
+fn compile(bundle: &Bundle) -> Result<Decoder, String> {
+    #[cfg(feature = "schemas")]
+    return bundle.decoder();
+    #[cfg(not(feature = "schemas"))]
+    Err(format!("this worker has no parser for {}", bundle.format.name()))
 }

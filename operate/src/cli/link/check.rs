@@ -185,10 +185,6 @@ fn of_target(
     found: &[Topic],
     own: &[Config],
 ) -> Outcome<Vec<Finding>> {
-    let cluster = local.cluster()?;
-    if cluster.id == link.source {
-        return Ok(vec![finding(true, "cluster", "the source has this cluster's id")]);
-    }
     let links = local.retry(Admin::links)?;
     let mirrored =
         links.iter().filter(|it| it.link.source == link.source).flat_map(|it| &it.mirrors);

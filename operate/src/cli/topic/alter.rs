@@ -1,9 +1,7 @@
 //! `ringbolt topic alter`: more partitions, or another replication factor.
 
 use ::config::units::plural;
-use client::admin::{Admin, Resource, check};
-use wire::create_partitions::CreatePartitionsRequest;
-use wire::{ErrorCode, create_partitions};
+use client::admin::{Admin, Resource};
 
 use super::{find, settled, show};
 use crate::balance::plan::Plan;
@@ -76,25 +74,7 @@ impl Alter {
             .into());
         }
         self.pace.confirm.ask(format!("Grow {topic} from {has} to {partitions} partitions for good? Most keys will go to another partition."))?;
-        let topics = vec![create_partitions::RequestTopic {
-            name: topic,
-            count: partitions,
-            assignments: None,
-        }]
-        .into();
-        let request = CreatePartitionsRequest {
-            topics,
-            timeout_ms: admin.timeout_ms(),
-            validate_only: false,
-        };
-        progress("Adding partitions", |_| {
-            admin.change(&request, ErrorCode::InvalidPartitions, |response| {
-                response
-                    .topics
-                    .iter()
-                    .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
-            })
-        })?;
+        progress("Adding partitions", |_| admin.add_partitions(topic, partitions, false))?;
         let topic = settled(admin, topic, partitions as usize)?;
         connection.show(&topic, format!("Grew topic {}.", show::outline(&topic)))
     }
