@@ -15,7 +15,7 @@ use super::{AlteredMirrors, Controller, MorePartitions, NewTopic, Refusal, Refus
 use crate::cluster::features::LINK_VERSION;
 use crate::cluster::links::{Link, LinkRecord, Mirror, MirrorState, Note};
 use crate::cluster::names::{check_topic_name, is_internal};
-use crate::cluster::{Cluster, Partition, Record, Topic};
+use crate::cluster::{Cluster, Endpoint, Partition, Record, Topic};
 use crate::link::Pattern;
 use crate::machine::Observed;
 
@@ -190,8 +190,14 @@ fn check_new(cluster: &Cluster, name: &str, link: &Link) -> Result<(), Refusal> 
             format!("There are {LINKS_MAX} links already."),
         ));
     }
-    if cluster.id().is_some_and(|own| own.as_str() == link.source) {
-        return Err(invalid(format!("The source has this cluster's id, {}.", link.source)));
+    // A copy of this cluster, such as a backup that runs elsewhere, has its id but other addresses.
+    let mut endpoints = cluster.brokers().filter(|it| !it.fenced).flat_map(|it| &it.endpoints);
+    let is_named = |it: &Endpoint| {
+        let own = [format!("{}:{}", it.host, it.port), format!("[{}]:{}", it.host, it.port)];
+        link.bootstrap.split(',').any(|address| own.iter().any(|own| own == address.trim()))
+    };
+    if cluster.id().is_some_and(|own| own.as_str() == link.source) && endpoints.any(is_named) {
+        return Err(invalid(format!("The source is this cluster itself, {}.", link.source)));
     }
     check_settings(link)
 }
