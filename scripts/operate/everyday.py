@@ -4,6 +4,7 @@
     RINGBOLT=target/debug/ringbolt scripts/operate/everyday.py [TRIAL…]
 """
 
+import json
 import subprocess
 import sys
 import time
@@ -70,10 +71,29 @@ def trial_scram(cluster: Cluster) -> None:
     ok("brokers replicate by a SCRAM login that only their files have")
 
 
+def trial_search(cluster: Cluster) -> None:
+    cluster.run("topic", "create", "hits", "-p", 2, "-c", "retention.ms=-1")
+    # Two producers with different clocks, and one key in both partitions.
+    records = [(0, "a", 10), (0, "b", 30), (0, "a", 50), (0, "a", 5), (0, "a", 20), (0, "ab", 25), (0, "a", 40), (1, "a", 39), (1, None, 35)]
+    lines = (json.dumps({"partition": at, "key": key, "value": str(second), "timestamp": second * 1000}) for at, key, second in records)
+    cluster.run("produce", "hits", "--from-json", input="\n".join(lines))
+
+    def found(*flags: object) -> list[int]:
+        return sorted(map(int, cluster.run("consume", "hits", *flags).split()))
+
+    span = ["--since", "1970-01-01T00:00:20", "--until", "1970-01-01T00:00:40"]
+    assert found(*span) == [20, 25, 30, 35, 39] and found(*span[2:]) == [5, 10, 20, 25, 30, 35, 39]
+    assert found(*span, "--key", "a") == [20, 39] and found("--key", "ab", "-n", 1) == [25] and found("--key", "") == []
+    assert "later than" in cluster.run("consume", "hits", "--since", span[3], "--until", span[1], code=1)
+    cluster.run("consume", "hits", "--key", "a", "--group", "g", code=2)
+    ok("a span of time and a key are found, whatever the order of the timestamps")
+
+
 TRIALS: dict[str, tuple[Callable[[Cluster], None], int, dict[str, Any]]] = {
     "patterns": (trial_patterns, 1, {}),
     "latin1": (trial_latin1, 1, {}),
     "backfill": (trial_backfill, 1, {"log.retention.check.interval.ms": 200, "log.initial.task.delay.ms": 0}),
+    "search": (trial_search, 1, {}),
     "scram": (trial_scram, 3, SCRAM_BETWEEN_BROKERS),
 }
 

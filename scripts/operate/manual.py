@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the commands and programs of the tutorial and of the page on the command line, in order, with ports of their own.
+"""Runs the commands and programs of the tutorial and of the pages on the command line and the schema registry, in order, with ports of their own.
 
     RINGBOLT=target/debug/ringbolt scripts/operate/manual.py
 """
@@ -23,7 +23,8 @@ def play(page: str, edits: dict[str, str]) -> str:
         text = text.replace(old, new, 1)
     text = text.replace("127.0.0.1:9092", address)
     env = ENV | {"PATH": f"{Path(BINARY).parent}:{m.installed('python')}/venv/bin:{ENV['PATH']}", "RINGBOLT_BOOTSTRAP_SERVER": address,
-                 "RINGBOLT_LISTENERS": f"PLAINTEXT://{address}", "RINGBOLT_ADMIN_LISTENER": f"127.0.0.1:{free_port()}"}
+                 "RINGBOLT_LISTENERS": f"PLAINTEXT://{address}", "RINGBOLT_ADMIN_LISTENER": f"127.0.0.1:{free_port()}",
+                 "RINGBOLT_SCHEMA_REGISTRY_LISTENER": f"127.0.0.1:{free_port()}"}
     script = "\n".join(["trap 'kill $(jobs -p) || true; wait' EXIT", *re.findall(r"(?s)```sh\n(.*?)```", text)])
     with tempfile.TemporaryDirectory() as home:
         for name, program in re.findall(r"(?s)```python\n# (\S+)\n(.*?)```", text):
@@ -42,3 +43,6 @@ said = play("cli.md", {"```sh\nringbolt topic create": f"```sh\n{START}\nringbol
                        "```sh\nringbolt log list": "```sh\nkill %%; wait\nringbolt log list"})
 assert "alice" in said and "job 1" in said, said
 m.ok("the examples of the command line work")
+said = play("schemas.md", {"```sh\necho": f"```sh\n{START}\necho"})
+assert '{"id":7}' in said and "Deleted orders-value" in said, said
+m.ok("the examples of the schema registry work")

@@ -105,12 +105,48 @@ def install_prometheus(site: Site) -> None:
 
 @scenario
 def back_up(site: Site) -> None:
+    """A producer writes all the while. The backup has each record that was acknowledged before the freeze."""
+    def count_acknowledged() -> None:
+        writer.await_more()
+        acknowledged.append(len(writer.outcomes))
+
     start_three(site)
-    site.play("backups.md", "Back up")
+    writer = Writer(site, 9092, {})
+    acknowledged: list[int] = []
+    site.play("backups.md", "Back up", before={"systemctl freeze": count_acknowledged, "umask": writer.await_more})
+    writer.finish()
+    writer.assert_stored(site["node1"])
+    site.sh("node1", "ringbolt topic delete hits --yes")
+    site.play("backups.md", "Restore in place")
+    stored = site["node1"].sh("ringbolt consume hits").split()
+    restored = [int(it.removeprefix(writer.prefix)) for it in stored if it.startswith(writer.prefix)]
+    assert len(set(restored)) == len(restored) and acknowledged[0] <= len(restored) < len(writer.outcomes)
+    assert len(stored) == 2000 + len(restored) and site["node1"].sh("ringbolt consume hits -p 1 --at-group billing -n 1") == "401\n"
+
+
+@scenario
+def back_up_stopped(site: Site) -> None:
+    start_three(site)
+    site.play("backups.md", "Back up without snapshots")
     assert_intact(site["node1"])
     site.sh("node1", "ringbolt topic delete hits --yes")
     site.play("backups.md", "Restore in place")
     assert_intact(site["node1"])
+
+
+@scenario
+def one_topic(site: Site) -> None:
+    def bring_back() -> None:
+        site.sh("node1", "echo bootstrap.servers=10.0.0.2:9092 >own.properties")
+        assert "is this cluster itself" in site["node1"].sh("ringbolt link create own --from own.properties --topics hits", code=1)
+        site.play("backups.md", "Bring back one topic")
+
+    start_three(site)
+    site.play("backups.md", "Back up")
+    site.sh("node1", "ringbolt topic create later && echo kept | ringbolt produce later && ringbolt topic delete hits --yes")
+    site.play("backups.md", "Rehearse a restore", before={"systemctl stop": bring_back})
+    assert_intact(site["node1"])
+    site.sh("node1", "echo more | ringbolt produce hits -p 0 && ringbolt consume hits -p 0 -o -1 -f '%o\\n' && ringbolt consume later", "1000\nkept")
 
 
 @scenario

@@ -126,9 +126,13 @@ class Machine:
         return said
 
     def systemctl(self, verb: str, unit: str) -> str:
-        assert verb in ("start", "stop", "restart", "enable --now", "is-enabled"), f"systemctl {verb} is not imitated"
+        assert verb in ("start", "stop", "restart", "enable --now", "is-enabled", "freeze", "thaw"), f"systemctl {verb} is not imitated"
         if verb == "is-enabled":
             return "enabled\n" if self.is_enabled else "disabled\n"
+        if verb in ("freeze", "thaw") and (process := self.process):
+            process.send_signal(signal.SIGSTOP if verb == "freeze" else signal.SIGCONT)
+            os.waitid(os.P_PID, process.pid, os.WSTOPPED if verb == "freeze" else os.WCONTINUED)
+            return ""
         self.is_enabled |= verb == "enable --now"
         if verb in ("stop", "restart") and self.process:
             assert self.stop(signal.SIGTERM) == 0, f"{self.name} has not stopped cleanly"
@@ -196,6 +200,7 @@ class Site:
     def inward(self, text: str) -> str:
         text = re.sub(rf"(?<![\w/.])/(?={TOP_DIRECTORIES})", "", text)
         text = re.sub(r"\b10\.0\.(?=\d)", "127.10.", text).replace("-g ringbolt", f"-g {os.getgid()}")
+        text = text.replace("--reflink=always", "--reflink=auto")
         return re.sub(r"(?<=:)\d{4}\b", lambda port: str(self.ports.get(int(port[0]), port[0])), text)
 
     def outward(self, text: str) -> str:
