@@ -1,7 +1,7 @@
 //! The cluster's metadata as a value: brokers, topics, partitions, settings, producer ids, access.
 //!
 //! It is the controller's replicated state and, frozen at an offset, the content of an
-//! [`crate::image::Image`]. Copies are cheap ([`map::SharedMap`]); only [`Cluster::apply`] changes
+//! [`crate::image::Image`]. Copies are cheap (`map::SharedMap`); only [`Cluster::apply`] changes
 //! one. `Send + Sync`: crosses lanes inside an image.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,7 +9,7 @@
 //! protocol to the other ([`consumer::convert`]). Share groups (KIP-932) are in [`share`],
 //! and those of Kafka Streams (KIP-1071) in [`streams`].
 //!
-//! Invariants, tried by `tests/simulated/groups.rs` on seeds, and by [`mutant`] on the code itself:
+//! Invariants, tried by `tests/simulated/groups.rs` on seeds, and by `mutant` on the code itself:
 //! * **OneOwnerPerGeneration**: within a generation no two members are told the same partition.
 //! * **CommittedOffsetsNeverRegress**: what was acknowledged is what is fetched, until somebody
 //!   who may commits something else.

@@ -1,6 +1,6 @@
 //! The metadata quorum: an odd number of controllers that agree on one log.
 //!
-//! openraft provides consensus. This module supplies its environment ([`runtime`]), its storage
+//! openraft provides consensus. This module supplies its environment (`runtime`), its storage
 //! (`log`, `facts`, `snapshots`), messages to and from other nodes as data ([`outbox`],
 //! [`Quorum::receive`]), and the interface for the rest of the code. It does not interpret records;
 //! a [`Memory`] does.

@@ -17,7 +17,7 @@
 //! Clients of `transaction.version` 2 go on with another epoch after each transaction (KIP-890), so
 //! that nothing of the one before can touch the next. Older clients keep their epoch.
 //!
-//! Invariants, tried by `tests/simulated/transactions.rs` on seeds, and by [`mutant`] on the code itself:
+//! Invariants, tried by `tests/simulated/transactions.rs` on seeds, and by `mutant` on the code itself:
 //! * **ExactlyOnceCopy**: a copy that commits its offsets with its records has each record once,
 //!   for readers of committed data.
 //! * **OneDecision**: a client receives the decision that the partitions carry out.

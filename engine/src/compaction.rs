@@ -7,8 +7,8 @@
 //!    │ of each key   │ these keys       │ round: map is full │ the watermark │
 //!    └──── these segments are written anew ────┘             │ or too young  │
 //! ```
-//! The decisions here are pure: [`plan`] says which segments, [`map`] remembers where the newest
-//! record of each key stands, [`filter`] decides batch by batch. [`crate::log`] carries it out.
+//! The decisions here are pure: `plan` says which segments, [`map`] remembers where the newest
+//! record of each key stands, `filter` decides batch by batch. [`crate::log`] carries it out.
 //!
 //! A round reads the dirty part once, to fill the map. It then rewrites all segments, oldest first,
 //! up to the offset to which the map knows every key. A record is removed only if it has a newer

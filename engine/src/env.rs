@@ -1,6 +1,6 @@
 //! The seams: everything that the storage half can learn from outside enters through these traits.
-//! [`real`] implements them for a real machine, [`sim`] deterministically on a seed; both are always
-//! compiled, and one contract suite (`tests/real/contract.rs`) runs against each.
+//! [`real`] implements them for a real machine, `sim` deterministically on a seed.
+//! One contract suite (`tests/real/contract.rs`) runs against each.
 //!
 //! Static dispatch, `impl Future` in traits, futures are `!Send`. One type parameter, on shells
 //! only (`Log<E>`, `Partition<E>`, `Shard<E>`); cores have none.

@@ -28,13 +28,13 @@
 //! | a write or sync fails | nothing is acknowledged any more, in the whole directory |
 //! | the device is full | an append is refused and leaves nothing behind; the log stays readable, and appending goes on when there is room |
 //! | any of these, during a truncation | a prefix of the old log, at least as long as the new one; once that has ended, the new one |
-//! | stored bits flip | the damage is reported with its position, never served (checksums are verified when bytes come from the device: [`log::span`]) and never cut off as a torn tail is; checkpoints and indexes are rebuilt |
+//! | stored bits flip | the damage is reported with its position, never served (checksums are verified when bytes come from the device: `log::span`) and never cut off as a torn tail is; checkpoints and indexes are rebuilt |
 //!
 //! And always: what was deleted stays deleted, a retry of an idempotent producer is recognised (for
 //! how long: [`producers`]), a torn tail is cut and reported. The format leaves two things open: a batch's checksum does not
 //! cover its leader epoch, and whether a whole lost sector at the very end had been synced cannot
 //! always be told ([`log::recovery::cases`] says when it can). `tests/simulated` tries all of this at every
-//! write boundary, and [`log::mutant`] holds bugs that these tests have to catch.
+//! write boundary, and [`mutants`] holds bugs that these tests have to catch.
 //!
 //! ## Map
 //!
@@ -56,7 +56,7 @@
 //! * [`config`]: settings with Kafka's names, from one table.
 //! * [`env`](mod@env): the seams. Everything that can be learnt from outside (clock, disk, chance)
 //!   comes through them. [`env::real`] runs on epoll or io_uring, with one set of promises;
-//!   [`env::sim`] runs on a seed, and its disks lose what was not synced.
+//!   `env::sim` runs on a seed, and its disks lose what was not synced.
 //! * [`ids`], [`time`], [`wait`], [`crc`]: the vocabulary. [`histogram`]: how long things take.
 //!
 //! ## Absent on purpose

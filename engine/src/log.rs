@@ -13,15 +13,15 @@
 //! settings say so. The rooms: `writer` (putting batches into segments, rolling, the ways in which a
 //! device says no), `write_behind` (the same by way of the `cache`, with `writeback` and `segment_writer`),
 //! `routing` (the journal or the segment), `rounds` (flushes that share a commit),
-//! `syncs` (what is put becomes synced), [`replicated`] (what a leader wrote
-//! elsewhere), [`truncation`] (taking back the end), `cut_copy` (keeping that end), `exact_cut` (within a batch),
-//! [`read`], [`time`] and `pauses` (lookups by timestamp), `own_files` (small files beside the segments),
-//! [`transactions`], `cursor` and `walk` (checking stored batches), [`scrub`] and [`repair`] (finding and mending damage),
+//! `syncs` (what is put becomes synced), `replicated` (what a leader wrote
+//! elsewhere), `truncation` (taking back the end), `cut_copy` (keeping that end), `exact_cut` (within a batch),
+//! `read`, `time` and `pauses` (lookups by timestamp), `own_files` (small files beside the segments),
+//! `transactions`, `cursor` and `walk` (checking stored batches), `scrub` and [`repair`] (finding and mending damage),
 //! `files` (which stay open), [`recovery`] (open after a crash),
 //! [`retention`], `checkpoints` (tiny facts that survive), `start_marker` (a new start without one),
-//! [`compact`] (of each key the newest),
-//! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly), [`mutant`] (bugs
-//! on purpose), `aside` (long work on other threads), `permits` (few logs flush at once), `observer` (calls to the
+//! `compact` (of each key the newest),
+//! `swap` (a new segment for old ones), `holes` (offsets that are missing rightly),
+//! `aside` (long work on other threads), `permits` (few logs flush at once), `observer` (calls to the
 //! log's owner), `prefetch` (the memory of the hot paths), `transfer` (to another shard),
 //! `outline` and `prefix` (for an owner with a second tier).
 

@@ -1,7 +1,7 @@
 //! One file of a log, and what is derived from it.
 //!
 //! A segment is named by its base offset, twenty digits wide, as in Kafka: `….log` holds record
-//! batches back to back and nothing else, `….index` what [`index`] saves. It is flushed when its
+//! batches back to back and nothing else, `….index` what `index` saves. It is flushed when its
 //! successor has begun, or earlier. Until then zeros may follow its batches (`output`).
 
 use std::cell::{Cell, OnceCell, RefCell};

@@ -1,9 +1,9 @@
-//! The handlers: one file for each family of APIs. A handler gets a [`context::RequestContext`]. It
+//! The handlers: one file for each family of APIs. A handler gets a `context::RequestContext`. It
 //! decodes the request's body, asks the [`authorizer`] about each resource that the body names, has the
 //! rooms below do the work, and encodes the response.
 //!
-//! [`produce`] and [`fetch`] have two halves, so that a connection can have many of them in flight.
-//! [`dispatch`] finds all other handlers.
+//! `produce` and `fetch` have two halves, so that a connection can have many of them in flight.
+//! `dispatch` finds all other handlers.
 
 mod access;
 pub(crate) mod acls;

@@ -5,11 +5,11 @@
 //! | `placement`, `routes` | which shard owns a partition, and the leases that keep it there |
 //! | [`admission`] | whether and when work may begin: permits, quotas, pools |
 //! | [`storage`] | the log directories and their files |
-//! | [`options`], [`context`], [`deadline`] | what all work on one core shares: settings, the image, stores, time |
-//! | [`peers`] | requests to other brokers |
+//! | [`options`], [`context`], `deadline` | what all work on one core shares: settings, the image, stores, time |
+//! | `peers` | requests to other brokers |
 //! | [`partitions`] | the logs that a shard owns: appends, reads, roles, maintenance |
 //! | [`shard`] | one core's partitions and connections, and its calls to other shards and the controller |
-//! | [`errors`] | Kafka's code for each failure |
+//! | `errors` | Kafka's code for each failure |
 //!
 //! The layers' modules are also exported here, under short paths.
 

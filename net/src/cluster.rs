@@ -1,6 +1,6 @@
-//! This node among the others. Shard 0 keeps the [`metadata`] and gives each shard its image. A
-//! broker registers and sends heartbeats ([`lifecycle`]) through the [`controller_client`]; a
-//! controller responds in the [`controller_server`]. [`upgrade`] refuses a feature that some
+//! This node among the others. Shard 0 keeps the `metadata` and gives each shard its image. A
+//! broker registers and sends heartbeats (`lifecycle`) through the [`controller_client`]; a
+//! controller responds in the `controller_server`. `upgrade` refuses a feature that some
 //! controller lacks.
 
 mod controller_admin;

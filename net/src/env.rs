@@ -1,5 +1,5 @@
 //! The seams of the network half: streams, listeners, and the lanes between the shards of a
-//! process. [`real`] implements them for a real machine, [`sim`] on a seed. One suite
+//! process. [`real`] implements them for a real machine, `sim` on a seed. One suite
 //! (`tests/runtime/streams.rs`) runs against each.
 //!
 //! Addresses are numbers here. [`NetEnv::resolve`] finds those of a name, and keeps them.

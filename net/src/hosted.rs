@@ -3,7 +3,7 @@
 //! A key (a group id, a transactional id) hashes to a partition of the topic. The partition's
 //! leader runs the machine on the owning shard, for the length of its leader epoch. [`Host`] starts
 //! and drops the machines of one kind on one shard; [`ask`] finds the machine of a key. This module
-//! is generic: [`groups`] and [`transactions`] supply the specifics through [`Coordinator`].
+//! is generic: `groups` and `transactions` supply the specifics through [`Coordinator`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! # net: Kafka's protocol, and the process
 //!
 //! This crate answers requests in their order on each connection, bounds the memory of each connection and
-//! shard, and gives failures Kafka's error codes ([`broker::errors`]). It does not know how batches are
+//! shard, and gives failures Kafka's error codes (`broker::errors`). It does not know how batches are
 //! stored or agreed on. Its only file IO is that of the process itself ([`process::checks`]).
 //!
 //! ## Rooms
@@ -21,7 +21,7 @@
 //! | `share` | the windows of share groups on the partitions that a shard leads |
 //! | `scaling` | how many shards are active, and the moves of partitions between them |
 //! | [`api`] | the context of a request, the authorizer, the quotas, and the handlers |
-//! | [`server`] | a client's connection: its limits, its authentication, and the [`server::pipeline`] of its requests |
+//! | `server` | a client's connection: its limits, its authentication, and the `server::pipeline` of its requests |
 //! | [`cluster`] | the broker's lifecycle, the metadata image, the controller's client and server |
 //! | [`process`] | start-up checks, a shard from start to stop, signals; an [`EmbeddedBroker`] for tests |
 //!

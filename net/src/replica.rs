@@ -1,8 +1,8 @@
 //! Replication on the wire: the Fetch requests and responses between followers and leaders (version
 //! 18, in a stream as [`replication::stream`] defines it).
 //!
-//! * [`leader`]: serves a follower, on a connection to the inter-broker listener.
-//! * [`crate::broker::partitions::throttle`]: limits the rate for replicas that need not be in sync yet.
+//! * `leader`: serves a follower, on a connection to the inter-broker listener.
+//! * `crate::broker::partitions::throttle`: limits the rate for replicas that need not be in sync yet.
 //! * [`follower`]: fetches from each leader, for the partitions of one shard.
 //!
 //! On the wire, a stream's session is the session id. A request's number is in a private field,

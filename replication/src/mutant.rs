@@ -1,6 +1,6 @@
 //! Mutants: each is a bug that Kafka really had, or the obvious way to get this wrong. They prove
-//! that the simulation detects bugs: each one, switched on in
-//! [`crate::config::ReplicationConfig::mutant`], must break a named invariant within a thousand
+//! that the simulation detects bugs: each one, once switched on,
+//! must break a named invariant within a thousand
 //! seeds (`tests/simulated`). They live here and not in a patch so that the proof runs with every
 //! test run, on the code as it is. A broker has no way to set one.
 

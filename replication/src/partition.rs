@@ -1,7 +1,7 @@
 //! The driver that joins a log with this broker's replication role: appends, tickets, the high
 //! watermark, reads below it, and both ends of replication. It and its submodules are the only
-//! async part of this crate: [`ticket`] (producers wait on these), [`replicate`] (from leader to
-//! follower), [`notices`] (partitions with something to send), `durable` (the log's calls), `transfer` (to another shard).
+//! async part of this crate: `ticket` (producers wait on these), `replicate` (from leader to
+//! follower), `notices` (partitions with something to send), `durable` (the log's calls), `transfer` (to another shard).
 //!
 //! Role changes and truncations take turns. Everything else is synchronous between two checks of
 //! the role.

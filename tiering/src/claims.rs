@@ -1,6 +1,6 @@
 //! The claims by which a restored topic keeps its origin from deleting the objects that it reads.
 //!
-//! A claim is a key among the [marks](crate::presence) of the origin's cluster, which lists those anyway. The restored
+//! A claim is a key among the marks of the origin's cluster, which lists those anyway. The restored
 //! topic's cluster removes it when that topic is deleted, or has none of the origin's records left.
 
 use std::sync::Arc;

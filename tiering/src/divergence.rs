@@ -7,7 +7,7 @@
 //! | has further records: the bucket is *ahead* | serves its own records by that seal's manifest, and changes no object |
 //!
 //! The local log may have other records at the offsets of those further ones. So an operator chooses: a
-//! [restore](crate::restore) replaces the topic, and a [clean-up](crate::cleanup) gives the bucket's records up.
+//! [restore] replaces the topic, and a [clean-up](crate::cleanup) gives the bucket's records up.
 
 use coordinator::cluster::tiers::Tier;
 use engine::ids::{Offset, PartitionIndex, TopicId, TopicPartition};

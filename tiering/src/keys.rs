@@ -2,7 +2,7 @@
 //!
 //! | key, behind the operator's prefix | holds |
 //! |---|---|
-//! | `data/CLUSTER/TOPIC_ID/N/BASE-EPOCH-RANDOM-TAG.log` | [blocks](crate::block) of batches |
+//! | `data/CLUSTER/TOPIC_ID/N/BASE-EPOCH-RANDOM-TAG.log` | blocks of batches |
 //! | `meta/…/N/BASE-EPOCH-RANDOM-TAG.manifest`, `.page`, `.producers` | [lists](crate::manifest) of those, and a log's prefix |
 //! | `seals/…/N/TAG.seal` | a partition's entry and its topic, for a [restore](crate::restore) |
 //! | `groups/CLUSTER/TOPIC_ID/TIME-TAG.offsets` | [saved offsets](crate::offsets) |

@@ -19,7 +19,7 @@
 //! ## Map
 //!
 //! * [`bucket`]: the four operations of an object store; S3, and a directory. [`remote`]: a broker's bucket, with its faults.
-//! * [`keys`], `format`, [`manifest`], [`block`]: the layout of a bucket. [`policy`]: the settings' arithmetic. All pure.
+//! * [`keys`], `format`, [`manifest`], `block`: the layout of a bucket. [`policy`]: the settings' arithmetic. All pure.
 //! * [`host`]: the shard and the replica, as this crate sees them.
 //! * [`archive`]: one shard's uploads, evictions, reads and deletions.
 //! * [`restore`] and [`offsets`]: seals and saved offsets, and the way back from them. `divergence`: a bucket that is

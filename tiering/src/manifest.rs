@@ -47,7 +47,7 @@ pub struct Object {
     pub blocks: Vec<BlockEntry>,
 }
 
-/// The index entry of a [block](crate::block).
+/// The index entry of a block.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockEntry {
     /// The offset behind its last batch.

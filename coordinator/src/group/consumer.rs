@@ -9,14 +9,14 @@
 //! Any change of the subscriptions or the subscribed topics begins a new *group epoch*. Each group
 //! epoch gets a *target assignment*. A member reaches the target's epoch when it has revoked the
 //! partitions outside its target. It receives its new partitions as soon as other members release
-//! them ([`reconcile`]). A member that sends an old epoch is fenced.
+//! them (`reconcile`). A member that sends an old epoch is fenced.
 //!
 //! A [`ConsumerGroup`] is replicated state: only [`ConsumerGroup::apply`] changes it. Decisions are
 //! functions of it ([`heartbeat`], [`classic`] for members of the old protocol, [`expiry`]), which
 //! answer and append records; [`volatile::Volatile`] is what may be forgotten. They look at topics through
 //! [`topics::Topics`], and are called by the machine of groups.
 //!
-//! Invariants, tried by `tests/simulated/groups.rs` on seeds, and by [`mutant`] on the code itself:
+//! Invariants, tried by `tests/simulated/groups.rs` on seeds, and by `mutant` on the code itself:
 //! * **OneOwnerPerPartition**: no partition is in the hands of two members who do what they are
 //!   told.
 //! * **EpochsNeverRegress**: what a member is told of its epoch only grows while it is a member.

@@ -1,8 +1,8 @@
 //! Streams groups (KIP-1071): the coordinator assigns the tasks of a Kafka Streams application.
 //!
 //! A member brings the [`topology`]. The machine sizes it by the topics, the [`assignor`] computes a target, and each
-//! member [reconciles](reconcile) with it by [`heartbeat`]. The log has the topology and each member's tasks, in Kafka's
-//! [`records`]. The target is volatile state: a new coordinator raises the epoch, and the assignor keeps what it finds.
+//! member reconciles with it by [`heartbeat`]. The log has the topology and each member's tasks, in Kafka's
+//! `records`. The target is volatile state: a new coordinator raises the epoch, and the assignor keeps what it finds.
 //!
 //! In the [`GroupTable`](super::GroupTable) such a group looks like one that only commits offsets, which is also what a
 //! release without streams groups sees.

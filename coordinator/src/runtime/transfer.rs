@@ -44,7 +44,7 @@ impl<E: Env, M: Machine> Runtime<E, M> {
         }
     }
 
-    /// Gives that state to a new runtime of a [resumed](crate::journal::Journal::resumed) journal. It loads as usual if the
+    /// Gives that state to a new runtime of a resumed journal. It loads as usual if the
     /// log has gone on meanwhile.
     pub fn resume(&self, state: Suspended<M>) {
         let inner = &self.0;

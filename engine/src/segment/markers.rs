@@ -1,5 +1,5 @@
 //! The markers of one segment: how transactions ended. Part of the segment's
-//! [`Index`](super::index::Index), rebuilt from the segment's batches like the rest of it.
+//! `Index`, rebuilt from the segment's batches like the rest of it.
 
 use zerocopy::byteorder::little_endian::{I64, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};

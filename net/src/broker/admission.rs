@@ -1,10 +1,10 @@
 //! Decides whether work may begin, and when. Nothing here knows a shard or a partition.
 //!
-//! * [`queues`] let few costly requests run at once.
+//! * `queues` let few costly requests run at once.
 //! * `grants` divide the bytes of a Fetch among its partitions.
-//! * [`usage`] meters the quotas, and `shard_usage` collects the charges of one shard.
+//! * `usage` meters the quotas, and `shard_usage` collects the charges of one shard.
 //! * [`Pools`] bound the connections, producers and coordinator state of the whole broker.
-//! * [`fetch_session`] keeps the table of incremental fetch sessions within its size, and [`share_session`] that of share groups.
+//! * `fetch_session` keeps the table of incremental fetch sessions within its size, and [`share_session`] that of share groups.
 
 use std::net::IpAddr;
 use std::sync::Mutex;

@@ -1,12 +1,12 @@
 //! The partitions that a shard owns: opened when first needed, configured, closed, removed.
 //!
-//! * [`append`], [`read`] and [`query`] use a partition, and [`retries`] checks duplicates. [`throttle`] slows the reads for a replica that is being rebuilt.
-//! * [`roles`] gives a partition its role, and `lost` decides the fate of a replica that lacks records. `losses` notes those that
+//! * [`append`], `read` and `query` use a partition, and [`retries`] checks duplicates. `throttle` slows the reads for a replica that is being rebuilt.
+//! * `roles` gives a partition its role, and `lost` decides the fate of a replica that lacks records. `losses` notes those that
 //!   only the metadata shows.
 //! * [`maintenance`] makes the rounds of retention, and `cleaner` those of compaction. [`opening`] opens new partitions.
 //! * `scrub` looks for damage, and [`repair`] mends it from other replicas. `renewal` rebuilds a whole copy once `proof` has
 //!   found a substitute, and `kept` removes the old files.
-//! * [`moves`] takes a partition to another log directory. `producers` counts idempotent producers. `tiers` and `tier_host` join a partition with the bucket.
+//! * `moves` takes a partition to another log directory. `producers` counts idempotent producers. `tiers` and `tier_host` join a partition with the bucket.
 //! * `transfer` takes a partition to another shard, and `work` estimates what each one costs.
 //! * `table`, `stale`, `unopened`, `pending_moves` and `recount` are parts of the state.
 

@@ -2,15 +2,15 @@
 //! locks on its logs. It shares the immutable image of the cluster, the mesh and its readers' ready sets with other shards.
 //!
 //! Any shard takes any connection. A request for a partition of another shard costs one message
-//! there and one back, grouped by shard; its own partitions are function calls. [`calls`] travel over the
+//! there and one back, grouped by shard; its own partitions are function calls. `calls` travel over the
 //! [`mesh`].
 //!
 //! * `start` builds a shard, `image` applies the cluster's metadata to it, `width` sizes its limits, and
 //!   `queries` asks the other shards. A parked shard finds its images in a `mailbox`, and `catch_up` applies them.
-//! * [`forwarded`] appends for other shards, and `ready_set` tells a consumer or follower which partitions have changed.
+//! * `forwarded` appends for other shards, and `ready_set` tells a consumer or follower which partitions have changed.
 //! * [`isr`] and `decide` talk to the controller. `handover` gives up leaderships that no follower reaches.
 //! * `background` begins the rounds of maintenance, and `scrubber` those of the scrub. [`strays`] removes leftover files, `audit` finds
-//!   lost records and unused copies for the status, and [`survey`] serves the metrics.
+//!   lost records and unused copies for the status, and `survey` serves the metrics.
 //! * `steady` keeps the time by which data expires.
 
 use std::any::Any;

@@ -62,7 +62,7 @@ struct Sent {
 }
 
 /// Runs this shard's followers until the shard stops. Passes on the partitions that may have a
-/// change for the controller ([`crate::broker::partitions::roles`]).
+/// change for the controller (`crate::broker::partitions::roles`).
 pub async fn run<E: NetEnv>(shard: Shard<E>) {
     let upstreams: Upstreams<E> = Rc::default();
     // One wait for all rounds: most tasks of the shard are in that watch's list.

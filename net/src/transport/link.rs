@@ -350,7 +350,7 @@ impl ResponseFrame {
         spare.keep(self.0);
     }
 
-    /// See [`Frame::buffer`].
+    /// See `Frame::buffer`.
     pub fn buffer(&self) -> &engine::env::Slice {
         self.0.buffer()
     }

@@ -109,7 +109,7 @@ impl<E: NetEnv> Shard<E> {
         })
     }
 
-    /// Runs `wait` on another shard, for as long as the caller keeps the [`Awaited`].
+    /// Runs `wait` on another shard, for as long as the caller keeps the `Awaited`.
     pub fn park<T: Send + 'static>(
         &self,
         to: usize,
