@@ -76,7 +76,7 @@ def three_nodes() -> None:
 
         site.apply("topics: {old: {replicas: 1, config: {retention.ms: 30d}}}")
         site.run("produce", "old", "--from-json", "--allow-expired", input=f'{{"value":"v","timestamp":{int(cluster.home.stat().st_mtime - 7200) * 1000}}}\n')
-        assert "~ old: replicas 1 → 3" in site.apply("topics: {old: {replicas: 3}}")
+        assert "~ old: replicas 1 → 3" in site.apply("topics: {old: {replicas: 3}}", "--fill-max", "100")
         assert "line 1: " in site.apply("topics: {old: {replicas: 4}}", code=1)
         assert NO_CHANGES in site.apply("topics: {old: {replicas: 2}}")
         assert "confirm with --yes" in site.apply("topics: {old: {config: {retention.ms: 1h}}}", code=1)

@@ -9,7 +9,9 @@ import http.client
 import json
 import socket
 import ssl
+import subprocess
 import threading
+import time
 from pathlib import Path
 from typing import Any
 
@@ -143,6 +145,29 @@ def certificates() -> None:
     ok("a client's certificate names its principal")
 
 
+def tokens() -> None:
+    def encoded(data: bytes) -> str:
+        return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+    def token(user: str, seconds: int) -> str:
+        claims = {"sub": user, "iss": "issuer", "iat": 0, "exp": int(time.time()) + seconds}
+        signed = ".".join(encoded(json.dumps(it).encode()) for it in ({"alg": "RS256", "kid": "one"}, claims))
+        return f"{signed}.{encoded(subprocess.check_output(['openssl', 'dgst', '-sha256', '-sign', key], input=signed.encode()))}"
+
+    cluster = Cluster(1, {"sasl.enabled.mechanisms": "OAUTHBEARER", "sasl.oauthbearer.expected.issuer": "issuer",
+                          "authorizer.class.name": "StandardAuthorizer", "super.users": "User:alice"})
+    node, key, keys = cluster[1], cluster.home / "signing.key", cluster.home / "jwks.json"
+    subprocess.run(["openssl", "genrsa", "-out", key, "2048"], check=True, capture_output=True)
+    modulus = subprocess.check_output(["openssl", "rsa", "-in", key, "-noout", "-modulus"], text=True).split("=")[1]
+    keys.write_text(json.dumps({"keys": [{"kty": "RSA", "kid": "one", "e": "AQAB", "n": encoded(bytes.fromhex(modulus))}]}))
+    node.settings |= {"listeners": f"SASL_PLAINTEXT://{node.address}", "sasl.oauthbearer.jwks.endpoint.url": f"file://{keys}"}
+    port, valid = with_registry(node), token("alice", 3_600)
+    with cluster:
+        for bearer, status in (valid, 200), (token("bob", 3_600), 403), (token("alice", -3_600), 401), (valid[:-8] + "A" * 8, 401), ("", 401):
+            assert ask(port, "POST /subjects/s/versions", fixed(1), headers={"Authorization": f"Bearer {bearer}"})[0] == status
+    ok("a signed token names its principal")
+
+
 def hostile_input() -> None:
     cluster = Cluster(1, {"memory.bytes": 1 << 30})
     node = cluster[1]
@@ -211,5 +236,6 @@ def topic_of_a_client() -> None:
 
 passwords_and_acls()
 certificates()
+tokens()
 hostile_input()
 topic_of_a_client()

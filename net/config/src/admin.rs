@@ -222,10 +222,10 @@ section! {
     pub struct RegistryConfig in registry {
         REGISTRY_LISTENER => listener: Option<RegistryListener> = registry_listener,
             "schema.registry.listener", Values::Text, "", "",
-            "HOST:PORT of the built-in schema registry, which has a client listener's TLS and users; empty: disabled.";
+            "HOST:PORT of the built-in schema registry, with the clients' TLS and users; empty: disabled.";
         REGISTRY => url: Option<String> = parse_url,
             "schema.registry.url", Values::Text, "", "",
-            "The schema registry through which the console decodes Avro, Protobuf and JSON Schema; empty: the built-in one.";
+            "The schema registry through which the console decodes records; empty: the built-in one.";
         REGISTRY_CLIENT => client: Option<PathBuf> = parse_path,
             "schema.registry.config", Values::Text, "", "",
             "Client properties with the login and the trust store for that registry.";

@@ -203,7 +203,7 @@ impl Rights for Client<'_> {
 #[test]
 fn the_registry_takes_the_best_protected_listener() {
     let kerberos = "sasl.enabled.mechanisms=GSSAPI\nsasl.kerberos.service.name=kafka\n\
-        listener.name.b.gssapi.sasl.jaas.config=x.Krb5LoginModule required keyTab=\"k\" principal=\"kafka/h\";";
+        listener.name.b.gssapi.sasl.jaas.config=Krb5LoginModule required useKeyTab=true storeKey=true keyTab=\"k\" principal=\"kafka/h\";";
     for (protocols, more, scheme, expected) in [
         ("A:PLAINTEXT,B:PLAINTEXT", "", None, Some(("A", false))),
         ("A:PLAINTEXT,B:SSL", "", None, Some(("B", true))),
