@@ -199,11 +199,11 @@ def hostile_input() -> None:
             assert status in (400, 422) and set(refusal) == {"error_code", "message"}, (body, refusal)
         ok("a schema opens no file and no address, and excess is refused")
 
-        fields = [{"name": f"field_{at}", "type": ["null", "string"], "default": None} for at in range(2_000)]
-        for count in 1_999, 2_000:
+        fields = [{"name": f"field_{at}", "type": ["null", "string"], "default": None} for at in range(10_000)]
+        for count in 9_999, 10_000:
             wide = {"schema": json.dumps({"type": "record", "name": "Wide", "fields": fields[:count]})}
             assert ask(port, "POST /subjects/wide/versions", wide)[0] == 200
-        ok("a record of 2,000 fields evolves within 1 GiB of memory")
+        ok("a record of 10,000 fields evolves within 1 GiB of memory")
 
         assert ask(port, "POST /subjects/s/versions", fixed(1), headers={"Origin": "http://site.example"})[0] == 403
         assert ask(port, "GET /subjects", headers={"Host": "site.example"})[0] == 421

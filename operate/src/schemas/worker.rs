@@ -20,6 +20,9 @@ use rustix::process;
 
 /// The first argument of a worker. The second has the bytes of its memory.
 const ARGUMENT: &str = "--schema-worker";
+/// A worker may take so much more while it starts. The allocator's first arena is as large as the least limit, and
+/// without that arena it wastes much of the memory.
+const START_BYTES: usize = 16 << 20;
 /// The time for one schema or one record.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -129,7 +132,7 @@ impl Process {
         command.env("MIMALLOC_ARENA_RESERVE", "32MiB");
         let (child, socket) = (command.spawn()?, BufReader::new(socket));
         // It confines itself before it reads a request. This bounds its start, too.
-        let limit = Some(memory_bytes as u64);
+        let limit = Some((memory_bytes + START_BYTES) as u64);
         let limit = process::Rlimit { current: limit, maximum: limit };
         _ = process::prlimit(
             Some(process::Pid::from_child(&child)),
