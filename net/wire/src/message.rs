@@ -445,12 +445,12 @@ macro_rules! message {
                 )*
                 if version.flexible {
                     reader.tags(|tag, reader| {
-                        $(
-                            if message!(@in_tags version $versions $tag).is_some_and(|t| t == tag) {
+                        $(message!(@if_tagged $tag {
+                            if message!(@in_tags version $versions $tag) == Some(tag) {
                                 $field = message!(@read reader version [$ty] $nullable);
                                 return Ok(true);
                             }
-                        )*
+                        });)*
                         let _ = (tag, reader);
                         Ok(false)
                     })?;
@@ -458,6 +458,7 @@ macro_rules! message {
                 Ok(Self { $($field,)* })
             }
 
+            #[allow(unused_mut)]
             fn write<S: $crate::Sink>(&self, sink: &mut S, version: $crate::Version) {
                 $(
                     if message!(@in_order version $versions $tag) {
@@ -466,19 +467,19 @@ macro_rules! message {
                     }
                 )*
                 if version.flexible {
-                    let tags = [$(
-                        message!(@in_tags version $versions $tag).filter(|_| {
-                            $crate::message::differs(
-                                &self.$field, message!(@default $default))
-                        }),
-                    )*];
-                    sink.put_uvarint(tags.iter().flatten().count() as u32);
-                    let mut tags = tags.into_iter();
-                    $(
-                        if let Some(Some(tag)) = tags.next() {
+                    let mut count: u32 = 0;
+                    $(message!(@if_tagged $tag {
+                        let $field = message!(@in_tags version $versions $tag).filter(|_| {
+                            $crate::message::differs(&self.$field, message!(@default $default))
+                        });
+                        count += u32::from($field.is_some());
+                    });)*
+                    sink.put_uvarint(count);
+                    $(message!(@if_tagged $tag {
+                        if let Some(tag) = $field {
                             $crate::message::write_tagged(&self.$field, tag, sink, version);
                         }
-                    )*
+                    });)*
                 }
             }
         }
@@ -579,8 +580,10 @@ macro_rules! message {
         message!(@has number $versions)
     }};
     (@in_order $version:ident $versions:tt [$tag:literal]) => { false };
-    // The field's tag, if the version has it as a tagged field.
-    (@in_tags $version:ident $versions:tt []) => { None::<u32> };
+    // Statements for a tagged field only. As dead code for all others, they would still be instantiated.
+    (@if_tagged [] $statements:tt) => {};
+    (@if_tagged [$tag:literal] { $($statements:tt)* }) => { $($statements)* };
+    // The tag of a tagged field, if the version has the field.
     (@in_tags $version:ident $versions:tt [$tag:literal]) => {
         {
             let number = $version.number;

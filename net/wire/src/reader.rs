@@ -287,19 +287,19 @@ impl<'a> Reader<'a> {
     #[inline]
     pub fn tags(
         &mut self,
-        field: impl FnMut(u32, &mut Reader<'a>) -> Result<bool, DecodeError>,
+        mut field: impl FnMut(u32, &mut Reader<'a>) -> Result<bool, DecodeError>,
     ) -> Result<(), DecodeError> {
         if self.bytes.get(self.at) == Some(&0) {
             self.at += 1;
             return Ok(());
         }
-        self.any_tags(field)
+        self.any_tags(&mut field)
     }
 
     #[inline(never)]
     fn any_tags(
         &mut self,
-        mut field: impl FnMut(u32, &mut Reader<'a>) -> Result<bool, DecodeError>,
+        field: &mut dyn FnMut(u32, &mut Reader<'a>) -> Result<bool, DecodeError>,
     ) -> Result<(), DecodeError> {
         let start = self.error(DecodeErrorKind::CountTooLarge);
         let count = self.uvarint()?;

@@ -59,11 +59,17 @@ pub(crate) fn table<const N: usize>(
     heads: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {
+    lay_out(&heads, &mut rows.into_iter().map(Vec::from))
+}
+
+/// The body of [`table`], which would otherwise be compiled for each caller.
+fn lay_out(heads: &[&str], rows: &mut dyn Iterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header(heads.map(|head| head.trim_start_matches('>')));
+    let titles = heads.iter().map(|head| head.trim_start_matches('>'));
+    table.load_style(presets::NOTHING).set_header(titles);
     let mut long = Vec::new();
     for row in rows {
-        table.add_row(row.map(|cell| match printable(&cell) {
+        table.add_row(row.into_iter().map(|cell| match printable(&cell) {
             cell if cell.len() <= CELL_BYTES_MAX => cell,
             cell => {
                 long.push(cell);
@@ -163,6 +169,13 @@ impl Confirm {
 
 /// Runs `work`. After two seconds a terminal shows `message`, with a bar once `work` has set a length.
 pub(crate) fn progress<T>(message: &str, work: impl FnOnce(&ProgressBar) -> T) -> T {
+    let mut result = None;
+    show_progress(message, Box::new(|bar| result = Some(work(bar))));
+    result.expect("the work has run")
+}
+
+/// The body of [`progress`], which would otherwise be compiled for each caller.
+fn show_progress(message: &str, work: Box<dyn FnOnce(&ProgressBar) + '_>) {
     let bar = &ProgressBar::hidden().with_message(message.to_owned());
     let (working, ended) = mpsc::channel::<()>();
     let draw = move || {
@@ -186,8 +199,8 @@ pub(crate) fn progress<T>(message: &str, work: impl FnOnce(&ProgressBar) -> T) -
         if io::stderr().is_terminal() {
             scope.spawn(draw);
         }
-        work(bar)
-    })
+        work(bar);
+    });
 }
 
 #[cfg(test)]
