@@ -57,10 +57,16 @@ fn commit() -> Option<String> {
 
 /// Each function has a section for its code, and perhaps one for its jump tables.
 fn linker_script(list: &str) -> String {
+    /// The linker goes through all sections for each line, and keeps the order only between lines.
+    const NAMES_PER_LINE: usize = 64;
     let section = |kind: &str| {
         let names = list.lines().filter(|line| !line.starts_with('#'));
-        let inputs: String = names.map(|name| format!("*({kind}.{name})\n")).collect();
-        format!("SECTIONS {{ {kind}.hot : {{\n{inputs}}} }} INSERT BEFORE {kind};\n")
+        let patterns = Vec::from_iter(names.map(|name| format!("{kind}.{name}")));
+        let lines = patterns.chunks(NAMES_PER_LINE).map(|line| format!("*({})\n", line.join(" ")));
+        format!(
+            "SECTIONS {{ {kind}.hot : {{\n{}}} }} INSERT BEFORE {kind};\n",
+            String::from_iter(lines)
+        )
     };
     section(".text") + &section(".rodata")
 }
