@@ -1,8 +1,8 @@
 # An image around the binary that scripts/package leaves. It needs no privilege. Under a seccomp profile
 # that forbids io_uring, as Docker's default does, it runs on epoll.
 #
-#   docker build --tag ringbolt:0.3.0 --file operate/package/Dockerfile target/package/root/usr/bin
-#   docker run -p 127.0.0.1:9092:9092 -v ringbolt:/var/lib/ringbolt ringbolt:0.3.0 --advertise 127.0.0.1:9092
+#   docker build --tag ringbolt:0.4.0 --file operate/package/Dockerfile target/package/root/usr/bin
+#   docker run -p 127.0.0.1:9092:9092 -v ringbolt:/var/lib/ringbolt ringbolt:0.4.0 --advertise 127.0.0.1:9092
 #
 # The base needs a glibc as new as that of the machine that built the binary.
 ARG BASE=debian:stable-slim

@@ -5,7 +5,7 @@
 # Clients on this machine connect to 127.0.0.1:9092, and other services of this file to ringbolt:19092.
 services:
   ringbolt:
-    image: ringbolt:0.3.0
+    image: ringbolt:0.4.0
     ports:
       - 127.0.0.1:9092:9092
       - 127.0.0.1:9644:9644

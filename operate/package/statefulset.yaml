@@ -68,7 +68,7 @@ spec:
             matchLabels: {app: ringbolt}
       containers:
         - name: ringbolt
-          image: ringbolt:0.3.0
+          image: ringbolt:0.4.0
           env:
             - name: RINGBOLT_NODE_ID
               valueFrom:
