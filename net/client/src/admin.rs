@@ -62,7 +62,7 @@ pub use links::{GroupStatus, LinkStatus, MirrorPartition, MirrorStatus, Stranded
 pub use offsets::{Lag, OffsetSpec, Reset, ResetTo};
 pub use produce::{Producer, partition_of_key};
 pub use replicas::{Election, LogDir, Reassignment, Replica};
-pub use retention::{Expiry, Loss, losses_of_new_topic};
+pub use retention::{Alteration, Expiry, Loss, losses_of_new_topic};
 pub use share_groups::{Blocker, SHARE, Window, Windows};
 pub use share_member::{Delivery, ShareMember};
 pub use streams_groups::{MemberTasks, STREAMS};

@@ -151,7 +151,6 @@ impl Admin {
         self.send_alter_configs(resource, changes, false)
     }
 
-    /// Sends a change, or with `validate_only` asks whether it would be accepted.
     /// Asks whether the cluster would make these changes.
     pub fn check_configs(
         &mut self,
@@ -161,6 +160,7 @@ impl Admin {
         self.send_alter_configs(resource, changes, true)
     }
 
+    /// Sends a change, or with `validate_only` asks whether it would be accepted.
     fn send_alter_configs(
         &mut self,
         resource: &Resource,

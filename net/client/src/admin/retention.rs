@@ -15,6 +15,7 @@ use super::{Admin, Error, Resource, Result};
 mod forecast;
 mod rules;
 
+pub use forecast::Alteration;
 use rules::{Origin, Rules};
 
 /// Records that a change of settings would delete.

@@ -14,48 +14,73 @@ use crate::admin::{
 /// The subject of a loss in topics that do not exist yet.
 const NEW_TOPICS: &str = "new topics";
 
+/// One request that changes settings.
+pub type Alteration<'a> = (&'a Resource, &'a [(&'a str, Alter<'a>)]);
+
 /// The rules of a log before a change and after it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Shift {
     before: Rules,
     after: Rules,
+    /// Whether `after` holds only between two requests.
+    is_transient: bool,
 }
 
-/// A change of settings, with the defaults of the brokers that have told theirs.
+/// Requests in their order, with the defaults of the brokers that have told theirs.
 struct Change<'a> {
-    resource: &'a Resource,
-    changes: &'a [(&'a str, Alter<'a>)],
+    requests: &'a [Alteration<'a>],
     brokers: BTreeMap<i32, Vec<Origin>>,
 }
 
 impl Change<'_> {
+    /// The requests that can concern a topic; `None` is one that does not exist yet.
+    fn requests_for(&self, topic: Option<&str>) -> impl Iterator<Item = &Alteration<'_>> {
+        self.requests.iter().filter(move |(resource, _)| match resource {
+            Resource::Topic(name) => topic == Some(name),
+            _ => true,
+        })
+    }
+
     /// The different ways in which the rules get stricter on `replicas`, for a topic that is described by `origins`.
-    fn shifts(&self, origins: &[Origin], replicas: BTreeSet<i32>) -> Result<Vec<Shift>> {
-        let mut shifts = Vec::new();
+    fn shifts(
+        &self,
+        topic: Option<&str>,
+        origins: &[Origin],
+        replicas: BTreeSet<i32>,
+    ) -> Result<Vec<Shift>> {
+        let (mut shifts, requests) = (Vec::new(), Vec::from_iter(self.requests_for(topic)));
         for id in replicas {
-            if matches!(self.resource, Resource::Broker(changed) if *changed != id) {
-                continue;
-            }
             // A topic's description has the defaults of the broker that has answered. They stand in for unknown ones.
             let own = origins.iter().filter(|it| it.is_of_topic());
-            let before = match self.brokers.get(&id) {
+            let mut state = match self.brokers.get(&id) {
                 Some(defaults) => own.chain(defaults).cloned().collect(),
                 None => origins.to_vec(),
             };
-            let after = Rules::resolve(&rules::changed(&before, self.resource, self.changes)?)?;
-            let shift = Shift { before: Rules::resolve(&before)?, after };
-            if after.log.deletes && !after.knows_retention {
+            let (before, mut stages) = (Rules::resolve(&state)?, Vec::new());
+            for (resource, changes) in &requests {
+                if !matches!(resource, Resource::Broker(changed) if *changed != id) {
+                    state = rules::changed(&state, resource, changes)?;
+                    stages.push(Rules::resolve(&state)?);
+                }
+            }
+            let Some(last) = stages.last() else { continue };
+            if last.log.deletes && !last.knows_retention {
                 return Err(Error::Invalid(format!("broker {id} does not tell its retention")));
-            } else if after.is_stricter_than(&shift.before) && !shifts.contains(&shift) {
-                shifts.push(shift);
+            }
+            // Retention may run between two requests.
+            for &after in stages.iter().filter(|it| *it == last || it.is_stricter_than(last)) {
+                let shift = Shift { before, after, is_transient: after != *last };
+                if after.is_stricter_than(&before) && !shifts.contains(&shift) {
+                    shifts.push(shift);
+                }
             }
         }
         Ok(shifts)
     }
 
     /// Whether the user has typed the new limit of age.
-    fn states_age(&self) -> bool {
-        self.changes.iter().any(|(name, change)| {
+    fn states_age(&self, topic: &str) -> bool {
+        self.requests_for(Some(topic)).flat_map(|it| it.1).any(|(name, change)| {
             let setting = rules::setting_of(name);
             *change != Alter::Delete && setting.is_some_and(|it| it.name == RETENTION_MS)
         })
@@ -127,51 +152,68 @@ impl Admin {
         resource: &Resource,
         changes: &[(&str, Alter<'_>)],
     ) -> Result<Vec<Loss>> {
-        let has_logs = !matches!(resource, Resource::Group(_) | Resource::Loggers(_));
-        if !has_logs || changes.iter().all(|(name, _)| rules::setting_of(name).is_none()) {
-            return Ok(Vec::new());
-        }
-        let losses = self.forecast(resource, changes);
-        let losses = losses.unwrap_or_else(|error| vec![unchecked(&resource.to_string(), &error)]);
+        let losses = self.losses_in_turn(&[(resource, changes)]);
         if !losses.is_empty() {
             self.check_configs(resource, changes)?;
         }
         Ok(losses)
     }
 
-    fn forecast(
-        &mut self,
-        resource: &Resource,
-        changes: &[(&str, Alter<'_>)],
-    ) -> Result<Vec<Loss>> {
-        let topics = match resource {
-            Resource::Topic(name) => vec![self.topic(name)?],
-            _ => self.retry(Admin::topics)?,
+    /// The losses by several changes that are made in this order: those by their result, and by the states between them.
+    pub fn losses_in_turn(&mut self, requests: &[Alteration<'_>]) -> Vec<Loss> {
+        let matters = |(resource, changes): &Alteration<'_>| {
+            let has_logs = !matches!(resource, Resource::Group(_) | Resource::Loggers(_));
+            has_logs && changes.iter().any(|(name, _)| rules::setting_of(name).is_some())
+        };
+        let requests = Vec::from_iter(requests.iter().copied().filter(matters));
+        let subject = match requests[..] {
+            [] => return Vec::new(),
+            [(resource, _)] => resource.to_string(),
+            _ => "the changed settings".into(),
+        };
+        self.forecast(&requests).unwrap_or_else(|error| vec![unchecked(&subject, &error)])
+    }
+
+    fn forecast(&mut self, requests: &[Alteration<'_>]) -> Result<Vec<Loss>> {
+        let named = requests.iter().map(|(resource, _)| match resource {
+            Resource::Topic(name) => Some(name),
+            _ => None,
+        });
+        // `None`: a default changes, which any topic may have.
+        let named: Option<BTreeSet<&String>> = named.collect();
+        let topics = match &named {
+            Some(names) => names.iter().map(|name| self.topic(name)).collect::<Result<_>>()?,
+            None => self.retry(Admin::topics)?,
         };
         let live = Vec::from_iter(self.known.brokers.iter().map(|it| it.id));
         let described =
             self.origins(&Vec::from_iter(live.iter().copied().map(Resource::Broker)))?;
         let defaults = |id| Some((id, described.get(&Resource::Broker(id))?.clone().ok()?));
-        let change =
-            Change { resource, changes, brokers: live.into_iter().filter_map(defaults).collect() };
+        let change = Change { requests, brokers: live.into_iter().filter_map(defaults).collect() };
         let (mut losses, mut sizes) = (Vec::new(), Sizes::default());
         let resources = Vec::from_iter(topics.iter().map(|it| Resource::Topic(it.name.clone())));
         let mut described = self.origins(&resources)?;
         for (topic, resource) in topics.iter().zip(&resources) {
             let replicas = topic.partitions.iter().flat_map(|it| it.replicas.clone()).collect();
             let origins = described.remove(resource).unwrap_or_else(|| Err(Error::left_out()));
-            let shifts = origins.and_then(|origins| change.shifts(&origins, replicas));
+            let shifts =
+                origins.and_then(|origins| change.shifts(Some(&topic.name), &origins, replicas));
             losses.extend(shifts.as_ref().err().map(|error| unchecked(&topic.name, error)));
             for shift in shifts.unwrap_or_default() {
-                let loss = |effect| Loss { subject: topic.name.clone(), effect };
-                match self.effects(topic, shift, change.states_age(), &mut sizes) {
+                let when = if shift.is_transient { "Between two of the changes: " } else { "" };
+                let loss = |effect| Loss {
+                    subject: topic.name.clone(),
+                    effect: format!("{when}{effect}"),
+                };
+                let is_age_known = shift.is_transient || change.states_age(&topic.name);
+                match self.effects(topic, shift, is_age_known, &mut sizes) {
                     Ok(effects) => losses.extend(effects.into_iter().map(loss)),
                     Err(error) => losses.push(unchecked(&topic.name, &error)),
                 }
                 losses.extend(shift.after.slips_since(&shift.before).into_iter().map(loss));
             }
         }
-        if !matches!(resource, Resource::Topic(_)) {
+        if named.is_none() {
             losses.extend(self.losses_elsewhere(&change, &topics, &mut sizes)?);
         }
         let mut seen = BTreeSet::new();
@@ -189,7 +231,7 @@ impl Admin {
         if change.brokers.is_empty() {
             return Err(Error::Invalid("no broker tells its settings".into()));
         }
-        let shifts = change.shifts(&[], change.brokers.keys().copied().collect())?;
+        let shifts = change.shifts(None, &[], change.brokers.keys().copied().collect())?;
         let slips = shifts.iter().flat_map(|it| it.after.slips_since(&it.before));
         let mut losses =
             Vec::from_iter(slips.map(|effect| Loss { subject: NEW_TOPICS.into(), effect }));
@@ -211,8 +253,8 @@ impl Admin {
     fn effects(
         &mut self,
         topic: &Topic,
-        Shift { before, after }: Shift,
-        is_age_stated: bool,
+        Shift { before, after, .. }: Shift,
+        is_age_known: bool,
         sizes: &mut Sizes,
     ) -> Result<Vec<String>> {
         let ids = topic.ids();
@@ -233,7 +275,7 @@ impl Admin {
                 effects.push(format!(
                     "retention.ms deletes up to {count} of its {records} now, because they are older than {age}."
                 ));
-            } else if before.age_max().is_none() && !is_age_stated {
+            } else if before.age_max().is_none() && !is_age_known {
                 effects.push(format!(
                     "Its records never expire now. Afterwards retention.ms deletes each of its {records} at an age of {age}."
                 ));
