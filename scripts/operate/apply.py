@@ -8,9 +8,10 @@ import json
 import re
 import subprocess
 import tempfile
+import time
 from pathlib import Path
 
-from nodes import Cluster, free_port, run, until
+from nodes import BINARY, ENV, Cluster, free_port, run, until
 from registries import ok
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -69,6 +70,43 @@ def follows_the_file(site: Site, text: str, name: str) -> None:
     ok(f"{name}: only --prune removes, and it asks before it deletes records")
 
 
+def judges_the_result(site: Site) -> None:
+    """The cluster's retention is 3 d, and each topic has a record of ten days."""
+    def losses(text: str, *flags: str) -> list[str]:
+        said = json.loads(site.apply(text, "--dry-run", "--format", "json", *flags, code=3))["losses"]
+        return [it for it in said if it.startswith("ledger: ")]
+
+    site.apply("topics: {ledger: {config: {cleanup.policy: compact}}}")
+    site.run("produce", "ledger", "--from-json", input=f'{{"key":"k","value":"v","timestamp":{int(time.time() - 10 * 86400) * 1000}}}\n')
+    site.apply("cluster: {log.retention.ms: 30d}")
+    [loss] = losses("cluster: {log.retention.ms: 5d}\ntopics: {ledger: {config: {cleanup.policy: delete}}}")
+    assert "deletes up to 1 of its 1 record now, because they are older than 5 d" in loss, loss
+    site.apply("topics: {ledger: {config: {cleanup.policy: delete}}}", "--yes")
+    assert not losses("cluster: {log.retention.ms: 3d}\ntopics: {ledger: {config: {retention.ms: 30d}}}")
+    site.apply("cluster: {log.retention.ms: 3d}\ntopics: {ledger: {config: {retention.ms: 30d}}}")
+    assert not losses("cluster: {log.retention.ms: 30d}\ntopics: {ledger: }", "--prune")
+    site.apply("topics: {ledger: {config: {cleanup.policy: compact, retention.ms: 1d}}}", "--yes")
+    [loss] = losses("cluster: {log.retention.ms: 30d}\ntopics: {ledger: {config: {cleanup.policy: delete}}}", "--prune")
+    assert "Between two of the changes: retention.ms deletes up to 1 of" in loss, loss
+    assert site.run("consume", "ledger") == "v\n"
+    ok("the losses are those of the whole file, and of each state on the way")
+
+
+def takes_back_throttles(site: Site) -> None:
+    def is_throttled() -> bool:
+        return "throttled.replicas" in site.run("topic", "describe", "moved")
+
+    site.run("topic", "create", "moved", "--replication-factor", 1)
+    site.run("produce", "moved", input=("x" * 999 + "\n") * 3000)
+    site.file.write_text("topics: {moved: {replicas: 2}}")
+    with subprocess.Popen([BINARY, "apply", "-f", site.file, "--throttle", "500kB", "--fill-max", "100"], env=ENV | site.env, stdout=subprocess.DEVNULL) as first:
+        until(lambda: re.search(r"(?m)^ *0 .*\d,\d", site.run("topic", "describe", "moved")), "the move")
+        first.kill()
+    assert is_throttled()
+    until(lambda: NO_CHANGES in site.run("apply", "-f", site.file) and not is_throttled(), "the throttles' end")
+    ok("a second run takes back the throttles of an interrupted one")
+
+
 def three_nodes() -> None:
     with Cluster(3, OPEN_ACLS) as cluster:
         site = Site(cluster.home, cluster.env)
@@ -82,9 +120,15 @@ def three_nodes() -> None:
         assert "confirm with --yes" in site.apply("topics: {old: {config: {retention.ms: 1h}}}", code=1)
         # Neither change alone deletes the record.
         both = "cluster: {log.retention.ms: 1h}\ntopics: {old: , orders: {config: {retention.ms: 30d}}}"
-        assert "1 of 2 changes are made" in site.apply(both, "--prune", code=1)
+        gone = "old: retention.ms deletes up to 1 of its 1 record now, because they are older than 1 h"
+        before = site.run("export")
+        assert gone in site.apply(both, "--prune", "--dry-run", code=3) and gone in site.apply(both, "--prune", code=1)
+        assert site.run("export") == before
         assert site.run("consume", "old") == "v\n" and "retention.ms: 30d" in site.run("export", "topics").split("orders")[0]
         ok("replicas grow, and no order of settings deletes a record unasked")
+
+        judges_the_result(site)
+        takes_back_throttles(site)
 
         warned = subprocess.run([cluster[1].binary, "topic", "create", "old", "-p", "2", "-c", "retention.ms=30d", "--if-not-exists", "-b", cluster.bootstrap],
                                 capture_output=True, text=True, check=True).stderr
@@ -109,7 +153,12 @@ def passwords() -> None:
         site.env["BILLING_PASSWORD"], site.env["SAME"] = "new", "i"
         assert site.apply(text) == "~ user billing: password for SCRAM-SHA-256, SCRAM-SHA-512\nMade 1 change.\n"
         assert site.apply(text.replace("password-file: secrets/importer", "password-variable: SAME")) == "The cluster needs no changes.\n"
-    ok("a password is compared by a login, and set if it differs")
+        said = site.apply(text.replace("BILLING_PASSWORD", "hunter2"), code=1)
+        assert "line 1: the password-variable of billing: it is not set" in said and "hunter2" not in said, said
+        client.write_text('security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config=ScramLoginModule required username=importer password=i;\n')
+        assert "This command has logged in as that user." in site.apply("users: {billing: }", "--prune", code=1)
+        assert "importer" in site.run("export", "users")
+    ok("a password is compared by a login, set if it differs, and not taken from the command's user unasked")
 
 
 def kafka() -> None:

@@ -41,8 +41,13 @@ fn text(config: &Config) -> &str {
     config.value.as_deref().unwrap_or_default()
 }
 
+/// Whether the value of a topic's setting has entries of ours.
+pub(crate) fn is_our_list(value: &str) -> bool {
+    value.contains(OPENS)
+}
+
 fn is_ours(config: &Config) -> bool {
-    config.source == "broker" && text(config).ends_with(RATE_MARK) || text(config).contains(OPENS)
+    config.source == "broker" && text(config).ends_with(RATE_MARK) || is_our_list(text(config))
 }
 
 /// An empty value deletes the setting.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use client::admin::{Admin, Loss};
 use config::units::plural;
+use security::sasl::Mechanism;
 use serde_json::json;
 
 use super::balance::{Pace, tell};
@@ -14,8 +15,8 @@ use super::{Connection, Exit, Outcome};
 use crate::declared::execute::{self, Passwords};
 use crate::declared::file::{self, Declared};
 use crate::declared::model::State;
-use crate::declared::observe;
 use crate::declared::plan::{self, Step};
+use crate::declared::{lockout, observe};
 use crate::schemas::ClientSettings;
 
 /// The exit code of `--dry-run` if the cluster differs from the file.
@@ -54,6 +55,8 @@ struct Comparison {
     kept: Vec<Step>,
     /// The users whose passwords could not be compared.
     unchecked: Vec<String>,
+    /// A sentence for each step that may lock out the command's user.
+    lockouts: Vec<String>,
 }
 
 impl Line {
@@ -65,15 +68,14 @@ impl Line {
         let steps = &comparison.steps;
         let losses = progress("Checking the plan", |_| -> Outcome<Vec<Loss>> {
             steps.iter().try_for_each(|step| execute::check(admin, &self.pace, &file, step))?;
-            let each = steps.iter().map(|step| execute::losses(admin, step));
-            Ok(each.collect::<Result<Vec<_>, _>>()?.concat())
+            Ok(execute::losses(admin, steps))
         })?;
         for step in steps {
             tell(&self.connection, printable(&step.to_string()))?;
         }
         if !self.pace.dry_run && !steps.is_empty() {
-            self.confirm(&losses)?;
-            self.take(admin, &passwords, steps, losses.clone())?;
+            self.confirm(&losses, &comparison.lockouts)?;
+            self.take(admin, &passwords, steps)?;
             progress("Waiting for the brokers", |_| self.settle(admin, &file, steps))
                 .map_err(|error| format!("the changes are made, but cannot be seen: {error}"))?;
         }
@@ -102,6 +104,11 @@ impl Line {
         passwords: &Passwords,
     ) -> Outcome<Comparison> {
         let found = observe::state(admin, &file.state.sections())?;
+        if !self.pace.dry_run
+            && let Err(error) = execute::unthrottle(admin, &self.pace, &found)
+        {
+            output::note(format!("The throttles of an earlier move stay: {error}"));
+        }
         let own = ClientSettings::read(self.connection.file())?.outbound()?;
         let (mut outdated, mut unchecked) = (BTreeSet::new(), Vec::new());
         for (name, user) in file.state.users.iter().flatten().filter(|it| it.1.password.is_some()) {
@@ -120,12 +127,17 @@ impl Line {
                 None => unchecked.push(name.clone()),
             }
         }
-        let (kept, steps) = self.plan(file, &found, &outdated)?;
+        let (kept, mut steps) = self.plan(file, &found, &outdated)?;
+        let login = own.login.as_ref().filter(|it| {
+            !it.by_token && matches!(it.mechanism, Mechanism::Plain | Mechanism::Scram(_))
+        });
+        let lockouts =
+            lockout::defer(&mut steps, &found.acls.unwrap_or_default(), login.map(|it| &*it.user));
         let is_set = |name: &String| {
             steps.iter().any(|it| matches!(it, Step::SetPassword { user, .. } if user == name))
         };
         unchecked.retain(|name| !is_set(name));
-        Ok(Comparison { steps, kept, unchecked })
+        Ok(Comparison { steps, kept, unchecked, lockouts })
     }
 
     /// The removals that are left out, and the steps to take.
@@ -140,29 +152,17 @@ impl Line {
         Ok(all.into_iter().partition(|step| step.is_removal() && !self.prune))
     }
 
-    fn confirm(&self, losses: &[Loss]) -> Outcome {
-        let shown = self.pace.confirm.ask_about(losses, QUESTION)?;
+    fn confirm(&self, losses: &[Loss], lockouts: &[String]) -> Outcome {
+        let warnings = Vec::from_iter(losses.iter().map(Loss::to_string).chain(lockouts.to_vec()));
+        let question = if losses.is_empty() { "Go on?" } else { QUESTION };
+        let shown = self.pace.confirm.ask_about(&warnings, question)?;
         shown.lines().filter(|line| !line.is_empty()).for_each(output::note);
         Ok(())
     }
 
-    fn take(
-        &self,
-        admin: &mut Admin,
-        passwords: &Passwords,
-        steps: &[Step],
-        confirmed: Vec<Loss>,
-    ) -> Outcome {
-        let mut confirmed = BTreeSet::from_iter(confirmed.into_iter().map(|it| it.subject));
+    fn take(&self, admin: &mut Admin, passwords: &Passwords, steps: &[Step]) -> Outcome {
         for (done, step) in steps.iter().enumerate() {
-            let mut take = || -> Outcome {
-                // Earlier steps may have changed the defaults to which a topic returns.
-                let mut losses = execute::losses(admin, step)?;
-                losses.retain(|it| confirmed.insert(it.subject.clone()));
-                self.confirm(&losses)?;
-                execute::take(admin, &self.pace, passwords, step)
-            };
-            take().map_err(|error| {
+            execute::take(admin, &self.pace, passwords, step).map_err(|error| {
                 let error = error.to_string().replace("nothing was changed", "it was not made");
                 let state = format!("{done} of {} are made", plural(steps.len(), "change"));
                 format!("{step}: {error}\n  {state}. Run the command again for the rest.")
@@ -189,14 +189,16 @@ impl Line {
 
     fn report(
         &self,
-        Comparison { steps, kept, unchecked }: &Comparison,
+        Comparison { steps, kept, unchecked, lockouts }: &Comparison,
         losses: &[Loss],
     ) -> Outcome {
         /// Most removals that are named without `--prune`.
         const KEPT_SHOWN_MAX: usize = 10;
         let mut lines = Vec::new();
-        lines
-            .extend(losses.iter().filter(|_| self.pace.dry_run).map(|it| format!("Warning: {it}")));
+        if self.pace.dry_run {
+            lines.extend(losses.iter().map(|it| format!("Warning: {it}")));
+            lines.extend(lockouts.iter().map(|it| format!("Warning: {it}")));
+        }
         lines.push(match (steps.len(), self.pace.dry_run) {
             (0, _) => "The cluster needs no changes.".into(),
             (count, true) => {
@@ -230,6 +232,7 @@ impl Line {
         let value = json!({
             "changes": as_json(steps), "applied": !self.pace.dry_run, "not_pruned": as_json(kept),
             "unchecked_passwords": unchecked, "losses": Vec::from_iter(losses.iter().map(Loss::to_string)),
+            "lockouts": lockouts,
         });
         self.connection
             .show(&value, Vec::from_iter(lines.iter().map(|it| printable(it))).join("\n"))

@@ -13,23 +13,21 @@ use super::file::{Declared, Fault};
 use super::model::{Mechanism, PasswordSource, State, Topic};
 use super::plan::{Edits, Step};
 use crate::balance::plan::Plan;
+use crate::balance::throttle;
 use crate::cli::balance::Pace;
 use crate::cli::{Outcome, user};
 
 /// The passwords of a file's users.
 pub(crate) type Passwords = BTreeMap<String, String>;
 
-/// Reads a user's password.
+/// Reads a user's password. An error does not name the variable or the file: a template may have put the password there.
 pub(crate) fn password(name: &String, source: &PasswordSource) -> Result<String, Fault> {
-    let (key, place, text) = match source {
-        PasswordSource::Variable(variable) => (
-            "password-variable",
-            format!("${variable}"),
-            std::env::var(variable).map_err(|_| "it is not set".into()),
-        ),
+    let (key, text) = match source {
+        PasswordSource::Variable(variable) => {
+            ("password-variable", std::env::var(variable).map_err(|_| "it is not set".into()))
+        }
         PasswordSource::File(path) => {
-            let text = client::admin::read_settings(path).map_err(|error| error.to_string());
-            ("password-file", path.display().to_string(), text)
+            ("password-file", client::admin::read_settings(path).map_err(|error| error.to_string()))
         }
     };
     let checked = text.and_then(|text| {
@@ -37,13 +35,14 @@ pub(crate) fn password(name: &String, source: &PasswordSource) -> Result<String,
             text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).lines(),
         )[..]
         {
+            [line] if line.contains('\0') => {
+                Err("it has a NUL byte, as UTF-16 has; save it as UTF-8".into())
+            }
             [line] if line.len() <= user::PASSWORD_BYTES_MAX => Ok(line.to_owned()),
             _ => Err(format!("it is not one line of 1 to {} bytes", user::PASSWORD_BYTES_MAX)),
         }
     });
-    checked.map_err(|why| {
-        Fault::at(&[&"users", name, &key], format!("the password of {name} in {place}: {why}"))
-    })
+    checked.map_err(|why| Fault::at(&[&"users", name, &key], format!("the {key} of {name}: {why}")))
 }
 
 /// Whether a user has this password. No API gives one out, so it logs in on the command's own listener. `None`: that does
@@ -97,18 +96,36 @@ fn replicate(admin: &mut Admin, pace: &Pace, topic: &str, to: i16) -> Outcome<Pl
     Ok(plan)
 }
 
-/// The records that a step would delete now.
-pub(crate) fn losses(admin: &mut Admin, step: &Step) -> Result<Vec<Loss>> {
-    match step {
-        Step::Settings(resource, edits) => admin.losses(resource, &alterations(edits)),
-        Step::CreateTopic(name, topic) => {
-            Ok(losses_of_new_topic(name, &Vec::from_iter(topic.config.clone())))
+/// The records that the steps would delete.
+pub(crate) fn losses(admin: &mut Admin, steps: &[Step]) -> Vec<Loss> {
+    let (mut settings, mut others) = (Vec::new(), Vec::new());
+    for step in steps {
+        match step {
+            Step::Settings(resource, edits) => settings.push((resource, alterations(edits))),
+            Step::CreateTopic(name, topic) => {
+                others.extend(losses_of_new_topic(name, &Vec::from_iter(topic.config.clone())));
+            }
+            Step::DeleteTopic(name) => {
+                others.push(Loss {
+                    subject: name.clone(),
+                    effect: "all its records are deleted".into(),
+                });
+            }
+            _ => {}
         }
-        Step::DeleteTopic(name) => {
-            Ok(vec![Loss { subject: name.clone(), effect: "all its records are deleted".into() }])
-        }
-        _ => Ok(Vec::new()),
     }
+    let requests = Vec::from_iter(settings.iter().map(|(resource, all)| (*resource, &all[..])));
+    [admin.losses_in_turn(&requests), others].concat()
+}
+
+/// Takes back the throttles that an interrupted run has left on these topics, once their moves have ended.
+pub(crate) fn unthrottle(admin: &mut Admin, pace: &Pace, found: &State) -> Outcome {
+    let mut values = found.topics.iter().flatten().flat_map(|(_, topic)| topic.config.values());
+    if values.any(|value| throttle::is_our_list(value)) {
+        let layout = pace.layout(admin)?;
+        throttle::restore(admin, &layout)?;
+    }
+    Ok(())
 }
 
 /// Asks the cluster whether it would take a step. A refusal names the line of the file.

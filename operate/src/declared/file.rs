@@ -246,7 +246,12 @@ const ENTITY_TYPES: [&str; 3] = ["client-id", "ip", "user"];
 fn settings(values: Option<Values>, within: &[&dyn ToString]) -> Result<Settings, Fault> {
     let parse = |(name, value): (String, Option<String>)| {
         let fault = |why: &str| Fault::at(&[within, &[&name]].concat(), format!("{name}: {why}"));
-        if security_settings::is_secret(&name) {
+        if name.contains(['=', ' ']) {
+            return Err(Fault::at(
+                &[within, &[&name]].concat(),
+                "write a setting as `NAME: VALUE`",
+            ));
+        } else if security_settings::is_secret(&name) {
             return Err(fault("a secret does not belong in this file; use `ringbolt config set`"));
         }
         let value = value.ok_or_else(|| fault("it has no value; write '' for an empty one"))?;
@@ -335,7 +340,7 @@ impl Declared {
             let suffix =
                 place.as_ref().map(|it| format!(" at line {} column {}", it.line(), it.column()));
             let why = text.replacen(&suffix.unwrap_or_default(), "", 1);
-            located(name, place.map(|it| it.line()), &why)
+            located(name, place.map(|it| it.line()), &without_content(&why))
         })?;
         let (state, quota_items) = Default::default();
         let mut declared = Declared { state, name: name.into(), text, quota_items };
@@ -387,6 +392,25 @@ impl Declared {
     /// A fault with the file's name and its line.
     pub(crate) fn explain(&self, fault: &Fault) -> String {
         located(&self.name, locate::line(&self.text, &fault.path), &fault.why)
+    }
+}
+
+/// Serde's message without the text that it quotes. A misplaced password is such a text, and so is a whole file of another kind.
+fn without_content(why: &str) -> String {
+    let Some((found, expected)) = why.rsplit_once(", expected ") else { return why.into() };
+    let quote = ["invalid type: ", "invalid value: ", "unknown field "]
+        .iter()
+        .filter_map(|it| found.find(it))
+        .min();
+    let Some(quote) = quote.and_then(|start| Some(start + found[start..].find(['"', '`'])?)) else {
+        return why.into();
+    };
+    let (kind, content) = found.split_at(quote);
+    let is_word = content.trim_matches('`').chars().all(|it| it.is_ascii_lowercase() || it == '-');
+    if kind.ends_with("field ") && is_word {
+        why.into()
+    } else {
+        format!("{}, expected {expected}", kind.trim_end())
     }
 }
 

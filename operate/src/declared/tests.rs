@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::file::{self, Declared};
 use super::model::State;
-use super::plan;
+use super::{lockout, plan};
 
 const WHOLE: &str = "\
 cluster:
@@ -97,6 +97,47 @@ fn a_fault_names_its_line() {
     for empty in ["", "# Nothing.\n", "topics:\n"] {
         assert!(parsed(empty).unwrap_err().contains("none of the sections"), "{empty}");
     }
+}
+
+#[test]
+fn no_error_quotes_a_misplaced_password() {
+    for text in [
+        "sasl.jaas.config=ScramLoginModule required username=\"ops\" password=\"hunter2\";",
+        "sasl.jaas.config=Module required password=hunter2 note: x",
+        "hunter2\n",
+        "users: {alice: hunter2}",
+        "users: {alice: 'a\", expected hunter2'}",
+        "users: {alice: 2222}",
+        "users: {alice: {password hunter2}}",
+        "users:\n  alice:\n    password hunter2",
+        "users: {alice: {password: hunter2}}",
+        "cluster: {ssl.key.password=hunter2}",
+        "cluster:\n  ssl.key.password=hunter2",
+    ] {
+        let error = parsed(text).unwrap_err();
+        assert!(error.starts_with("f, line "), "{error}");
+        assert!(!error.contains("hunter") && !error.contains("2222"), "{error}");
+    }
+}
+
+#[test]
+fn the_steps_that_lock_out_their_user_come_last() {
+    let rule = |user: &str, more: &str| {
+        format!("{{principal: '{user}', cluster: true, operations: [{more}}}")
+    };
+    let (ops, other) = (rule("ops", "All]"), rule("zoe", "Alter]"));
+    let found = parsed(&format!("acls: [{ops}, {other}]")).unwrap();
+    let deferred = |rules: &[&str], user| {
+        let wanted = parsed(&format!("acls: [{}]", rules.join(", "))).unwrap();
+        let mut steps = plan::steps(&wanted, &found, &BTreeSet::new()).unwrap();
+        let count = lockout::defer(&mut steps, found.acls.as_ref().unwrap(), user).len();
+        Vec::from_iter(steps[steps.len() - count..].iter().map(|it| it.words().2))
+    };
+    assert_eq!(deferred(&[], Some("ops")), ["User:ops"]);
+    assert_eq!(deferred(&[], None), ["User:ops", "User:zoe"]);
+    assert_eq!(deferred(&[&ops], Some("ops")), [""; 0]);
+    assert_eq!(deferred(&[&rule("ops", "Alter]")], Some("ops")), [""; 0]);
+    assert_eq!(deferred(&[&ops, &rule("User:*", "All], deny: true")], Some("ops")), ["User:*"]);
 }
 
 #[test]
