@@ -193,9 +193,12 @@ impl Line {
         if let Some((id, end)) =
             latest.iter().find(|(id, end)| ends.get(id).is_some_and(|it| it < end))
         {
+            let advice = match self.until {
+                Some(_) => "Ask again when it has ended, or add",
+                None => "Add --follow to wait for it, or",
+            };
             output::note(format!(
-                "An open transaction holds back {id} from offset {} to {}. Add --follow to wait for it, \
-                 or --read-uncommitted.",
+                "An open transaction holds back {id} from offset {} to {}. {advice} --read-uncommitted.",
                 ends[id],
                 end - 1
             ));
