@@ -113,6 +113,8 @@ def back_up(site: Site) -> None:
     start_three(site)
     writer = Writer(site, 9092, {})
     acknowledged: list[int] = []
+    for name in ("node1", "node2", "node3"):
+        site.sh(name, "mkdir /var/lib/ringbolt/data.snapshot && touch /var/lib/ringbolt/data.snapshot/of-a-failed-run")
     site.play("backups.md", "Back up", before={"systemctl freeze": count_acknowledged, "umask": writer.await_more})
     writer.finish()
     writer.assert_stored(site["node1"])
