@@ -71,7 +71,7 @@ def follows_the_file(site: Site, text: str, name: str) -> None:
 
 
 def judges_the_result(site: Site) -> None:
-    """The cluster's retention is 3 d, and each topic has a record of ten days."""
+    """The topic has one record, which is ten days old."""
     def losses(text: str, *flags: str) -> list[str]:
         said = json.loads(site.apply(text, "--dry-run", "--format", "json", *flags, code=3))["losses"]
         return [it for it in said if it.startswith("ledger: ")]
