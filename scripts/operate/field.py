@@ -142,7 +142,7 @@ def trial_unsettled() -> None:
     with Cluster(3, {"offsets.topic.num.partitions": 1}) as cluster:
         for topic, least in ("strict", 3), ("well", 2):
             cluster.run("topic", "create", topic, "-p", 1, "-c", f"min.insync.replicas={least}")
-            cluster.run("cluster", "move", topic, 0, "--to", "1,2,3", "--yes", "--fill-max", 100)
+            cluster.run("cluster", "move", topic, 0, "--to", "1,2,3", "--yes")
             cluster.run("produce", topic, input="x\n" * 20)
         for node in cluster:
             node.process.send_signal(signal.SIGSTOP)

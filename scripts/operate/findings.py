@@ -18,8 +18,6 @@ from mirrors import ok
 from nodes import BINARY, Cluster, Node, free_port, kinds, run, until
 
 LINES = "".join(f"{n:0999}\n" for n in range(1500))
-# This machine's own disk may be nearly full.
-MOVE = ("--yes", "--fill-max", 100)
 
 
 def finding(cluster: Cluster, kind: str) -> Any:
@@ -47,7 +45,7 @@ def directory(cluster: Cluster, node: Node, topic: str) -> Path:
 def fill(cluster: Cluster, topic: str, replicas: str) -> None:
     """One partition with several segments."""
     cluster.run("topic", "create", topic, "-p", 1, "-r", len(replicas.split(",")), "-c", "segment.bytes=1MiB", "-c", "min.insync.replicas=1")
-    cluster.run("cluster", "move", topic, 0, "--to", replicas, *MOVE)
+    cluster.run("cluster", "move", topic, 0, "--to", replicas, "--yes")
     for _ in range(3):
         cluster.run("produce", topic, input=LINES)
 
@@ -176,7 +174,7 @@ def trial_replicas() -> None:
     with brokers_apart({}) as cluster:
         fill(cluster, "hits", "2,3")
         for replicas in "2", "3", "2,3":
-            cluster.run("cluster", "move", "hits", 0, "--to", replicas, *MOVE)
+            cluster.run("cluster", "move", "hits", 0, "--to", replicas, "--yes")
             assert not kinds(cluster), cluster.run("cluster", "status")
         ok("a move leaves no finding")
 
@@ -194,13 +192,13 @@ def trial_replicas() -> None:
         ok("a loss ends when a rebuild has brought the records back, and the old files go")
 
         cluster[3].stop()
-        cluster.run("cluster", "move", "hits", 0, "--to", 2, *MOVE)
+        cluster.run("cluster", "move", "hits", 0, "--to", 2, "--yes")
         cluster[3].start()
         assert str(other) in finding(cluster, "stray-copy")["text"]
         until(lambda: cluster.run("cluster", "status", "--check"), "a check that passes")
         end(cluster, finding(cluster, "stray-copy"))
         assert not other.exists()
-        cluster.run("cluster", "move", "hits", 0, "--to", "2,3", *MOVE)
+        cluster.run("cluster", "move", "hits", 0, "--to", "2,3", "--yes")
         until(lambda: not kinds(cluster), "health")
         ok("a copy that was moved away during an outage is named, and can be discarded")
 
@@ -231,7 +229,7 @@ def trial_transactions() -> None:
         fill(cluster, "hits", "2")
         writer = m.producer(cluster.bootstrap, {"transactional.id": "writer", "transaction.timeout.ms": 600_000})
         writer.init_transactions(60)
-        cluster.run("cluster", "move", "__transaction_state", 0, "--to", 3, *MOVE)
+        cluster.run("cluster", "move", "__transaction_state", 0, "--to", 3, "--yes")
         enough = threading.Event()
 
         def commit_on() -> None:

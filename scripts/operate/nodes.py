@@ -9,6 +9,7 @@
 import json
 import os
 import random
+import re
 import signal
 import socket
 import subprocess
@@ -49,6 +50,13 @@ def until(condition, what="the condition", seconds=90):
 def kinds(cluster: "Cluster") -> set[str]:
     """The kinds of the status's findings, but for the one that tells how full this machine's own disk is."""
     return {it["kind"] for it in cluster.json("cluster", "status")["findings"]} - {"dir-nearly-full"}
+
+
+def with_room(*arguments: object) -> list[str]:
+    """The words of a command. This machine's own disk may be fuller than 85%, and that shall stop no move of a replica."""
+    words = list(map(str, arguments))
+    moves = re.match(r"cluster (balance|drain|move)\b|topic alter .*(-r|--replication-factor) ", " ".join(words))
+    return words + ["--fill-max", "100"] * bool(moves and "--fill-max" not in words)
 
 
 def run(*arguments, input="", code=0, env=None, timeout=180):
@@ -143,7 +151,7 @@ class Cluster:
         self._home.cleanup()
 
     def run(self, *arguments, **options):
-        return run(*arguments, env=self.env, **options)
+        return run(*with_room(*arguments), env=self.env, **options)
 
     def json(self, *arguments, **options):
         return json.loads(self.run(*arguments, "--format", "json", **options))

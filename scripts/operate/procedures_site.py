@@ -28,10 +28,12 @@ ROOT = Path(__file__).resolve().parents[2]
 SETTINGS = "/etc/ringbolt/ringbolt.properties"
 TOP_DIRECTORIES = "(?:etc|var|mnt)/"
 # Variables, functions and the umask last from one command to the next. The command line's default broker is the machine's own.
+# The disk of the machine that runs the test may be too full for a move.
 SHELL = """[ ! -e .session ] || . ./.session
 trap '(export -p; umask -p; declare -f) >.session' EXIT
 set -a
 ringbolt() {
+    if [[ $* =~ ^(cluster (balance|drain|move)|topic alter .*--replication-factor) ]]; then set -- "$@" --fill-max 100; fi
     if [[ $RINGBOLT_COMMAND_CONFIG || $* = *--command-config* ]]; then command ringbolt "$@"
     else RINGBOLT_BOOTSTRAP_SERVER=$default command ringbolt "$@"; fi
 }
