@@ -20,7 +20,7 @@ use rules::RULES;
 use source::Source;
 
 /// The line of crates; each imports only what stands before it.
-const LINE: [&str; 15] = [
+const LINE: [&str; 16] = [
     "engine",
     "replication",
     "wire",
@@ -33,6 +33,7 @@ const LINE: [&str; 15] = [
     "net",
     "formats",
     "registry",
+    "records",
     "operate",
     "ringbolt",
     "perf",

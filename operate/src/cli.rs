@@ -32,7 +32,6 @@ mod manual;
 mod produce;
 mod quorum;
 mod quota;
-mod records;
 mod registry;
 mod schema;
 mod share_group;

@@ -13,7 +13,7 @@ use wire::ErrorCode;
 
 use super::decoding::{SchemaFlags, Schemas};
 use super::output::{self, Format};
-use super::{Connection, Outcome, records, topic};
+use super::{Connection, Outcome, topic};
 
 mod group;
 mod membership;
@@ -340,9 +340,7 @@ impl Line {
     fn render(&self, id: &TopicPartition, record: Record, out: &mut Vec<u8>) -> Outcome {
         let start = out.len();
         match (&self.schemas, self.connection.format) {
-            (None, Format::Json) => {
-                serde_json::to_writer(&mut *out, &records::Json::of(id, record))?
-            }
+            (None, Format::Json) => records::Json::of(id, record).write(out)?,
             (Some(schemas), Format::Json) => out.extend(schemas.json(id, record)?.bytes()),
             (None, Format::Table) => records::render(&self.template, id, &record, out)?,
             (Some(schemas), Format::Table) => {

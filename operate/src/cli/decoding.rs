@@ -7,7 +7,7 @@ use client::admin::{Record, TopicPartition};
 use config::units::plural;
 use serde_json::{Value, json};
 
-use super::{Connection, Outcome, output, records, registry};
+use super::{Connection, Outcome, output, registry};
 use crate::schemas::{Decoded, Decoder, Decoding, Places, Undecoded};
 
 /// Most different reasons that are printed.

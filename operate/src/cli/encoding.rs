@@ -1,6 +1,7 @@
 //! The flags of `ringbolt produce` that encode JSON with the schema of a subject.
 
-use super::records::Bytes;
+use records::Bytes;
+
 use super::{Connection, Outcome, registry};
 use crate::schemas::{Registry, Version};
 

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal as _, Read as _};
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 use std::os::fd::AsFd as _;
 
 use ::config::units;
@@ -10,11 +10,11 @@ use client::admin::{Expiry, Producer, Resource};
 use engine::batch::{Codec, NewRecord};
 use engine::time::Timestamp;
 use nix::poll::{PollFd, PollFlags, poll};
+use records::{Bytes, Input, unescape};
 use serde_json::json;
 
 use super::encoding::{Encoders, EncodingFlags};
 use super::output::{self, Format};
-use super::records::{Bytes, Input, unescape};
 use super::{Connection, Outcome, config, topic};
 
 /// Longest line of input, in bytes.
@@ -130,9 +130,8 @@ impl Line {
             bar.set_message(units::plural(producer.acknowledged, "record"));
             let read = input.read(&mut chunk)?;
             bar.inc(read as u64);
-            let bytes = if read == 0 && !line.is_empty() { b"\n" } else { &chunk[..read] };
-            for piece in bytes.split_inclusive(|&byte| byte == b'\n') {
-                line.extend_from_slice(piece);
+            let mut bytes = if read == 0 && !line.is_empty() { b"\n" } else { &chunk[..read] };
+            while bytes.read_until(b'\n', &mut line)? > 0 {
                 if line.len() > LINE_BYTES_MAX {
                     producer.flush()?;
                     return Err(format!(
@@ -170,7 +169,11 @@ impl Line {
         {
             return Ok(());
         }
-        let read = match self.parse(line).and_then(|read| self.completed(read)) {
+        let read = match self.from_json {
+            true => Input::of_json(line),
+            false => Input::of_text(line, self.key_separator.as_deref()),
+        };
+        let read = match read.and_then(|read| self.completed(read)) {
             Ok(read) => read,
             Err(why) => {
                 producer.flush()?;
@@ -221,20 +224,5 @@ impl Line {
             sources.insert(name.clone(), topic.map(|it| it.partitions.len()));
         }
         sources[name].is_none_or(|count| count == self.partitions).then_some(partition)
-    }
-
-    fn parse(&self, line: &[u8]) -> Result<Input, String> {
-        if self.from_json {
-            return serde_json::from_slice(line).map_err(|error| {
-                format!("is not a record such as {{\"key\":\"k\",\"value\":\"v\"}}: {error}")
-            });
-        }
-        let (mut key, mut value) = (None, line);
-        if let Some(separator) = &self.key_separator {
-            let at = line.windows(separator.len()).position(|it| it == separator.as_bytes());
-            let at = at.ok_or_else(|| format!("lacks the key separator {separator:?}"))?;
-            (key, value) = (Some(Bytes(line[..at].into())), &line[at + separator.len()..]);
-        }
-        Ok(Input::new(key, Bytes(value.into())))
     }
 }

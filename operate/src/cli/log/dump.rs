@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use client::admin::DECODED_BYTES_MAX;
 use engine::batch::{Batch, RecordFault};
+use records::Bytes;
 use serde_json::{Value, json};
 
 use super::{Selection, describe};
 use crate::cli::output::{self, Format};
-use crate::cli::records::Bytes;
 use crate::cli::{Connection, Exit, Outcome};
 use crate::inspect::scan::{Event, Kind, scan};
 

@@ -1,4 +1,6 @@
 //! Records as text: by a template like kcat's, or as JSON that loses no byte.
+//!
+//! This runs once for each record, so it is a crate of its own, which is optimized more than the rest of the command line.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use client::admin::{Record, TopicPartition};
@@ -6,7 +8,7 @@ use config::units;
 use serde::{Deserialize, Serialize, Serializer};
 
 /// The help on templates.
-pub(super) const PLACEHOLDERS: &str = r"Placeholders of -f:
+pub const PLACEHOLDERS: &str = r"Placeholders of -f:
   %s value       %S its length (-1: null)   %x the value in hex   %R its length in 4 bytes
   %k key         %K its length (-1: null)   %h headers
   %t topic       %p partition               %o offset
@@ -14,57 +16,82 @@ pub(super) const PLACEHOLDERS: &str = r"Placeholders of -f:
 
 /// A record in JSON.
 #[derive(Debug, Serialize)]
-pub(super) struct Json {
-    pub topic: String,
-    pub partition: i32,
-    pub offset: i64,
-    pub timestamp: Option<i64>,
-    pub key: Option<Bytes>,
-    pub value: Option<Bytes>,
-    pub headers: Vec<(String, Option<Bytes>)>,
+pub struct Json<'a> {
+    topic: &'a str,
+    partition: i32,
+    offset: i64,
+    timestamp: i64,
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+    headers: Vec<(String, Option<Bytes>)>,
 }
 
 /// A record to produce. Its JSON is that of [`Json`], and may leave out all but the value.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Input {
+pub struct Input {
+    /// The topic from which it was read.
     pub topic: Option<String>,
+    /// Its partition there.
     pub partition: Option<i32>,
     #[serde(rename = "offset")]
     _offset: Option<i64>,
+    /// Its time, in milliseconds since 1970.
     pub timestamp: Option<i64>,
+    /// Its key; `None` is null.
     pub key: Option<Bytes>,
     /// Only `null` makes a tombstone. Without this attribute, a missing field would make one, too.
     #[serde(deserialize_with = "Option::deserialize")]
     pub value: Option<Bytes>,
+    /// Its headers, in order.
     #[serde(default)]
     pub headers: Vec<(String, Option<Bytes>)>,
 }
 
 impl Input {
-    pub(super) fn new(key: Option<Bytes>, value: Bytes) -> Input {
-        Input { key, value: Some(value), ..Input::default() }
+    /// Reads a line of JSON.
+    pub fn of_json(line: &[u8]) -> Result<Input, String> {
+        serde_json::from_slice(line).map_err(|error| {
+            format!("is not a record such as {{\"key\":\"k\",\"value\":\"v\"}}: {error}")
+        })
+    }
+
+    /// Reads a line of text. With a `separator`, which must not be empty, the key stands before the first one.
+    pub fn of_text(line: &[u8], separator: Option<&str>) -> Result<Input, String> {
+        let (mut key, mut value) = (None, line);
+        if let Some(separator) = separator {
+            let at = line.windows(separator.len()).position(|it| it == separator.as_bytes());
+            let at = at.ok_or_else(|| format!("lacks the key separator {separator:?}"))?;
+            (key, value) = (Some(Bytes(line[..at].into())), &line[at + separator.len()..]);
+        }
+        Ok(Input { key, value: Some(Bytes(value.into())), ..Input::default() })
     }
 }
 
-impl Json {
-    pub(super) fn of(id: &TopicPartition, record: Record) -> Json {
+impl Json<'_> {
+    /// A record of the partition `id`.
+    pub fn of(id: &TopicPartition, record: Record) -> Json<'_> {
         Json {
-            topic: id.topic.clone(),
+            topic: &id.topic,
             partition: id.partition,
             offset: record.offset,
-            timestamp: Some(record.timestamp),
+            timestamp: record.timestamp,
             key: record.key.map(Bytes),
             value: record.value.map(Bytes),
             headers: record.headers.into_iter().map(|(name, it)| (name, it.map(Bytes))).collect(),
         }
+    }
+
+    /// Appends the object to `out`.
+    pub fn write(&self, out: &mut Vec<u8>) -> serde_json::Result<()> {
+        serde_json::to_writer(out, self)
     }
 }
 
 /// A string if the bytes are UTF-8, else `{"base64": "…"}`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(try_from = "Spelled")]
-pub(super) struct Bytes(pub Vec<u8>);
+pub struct Bytes(pub Vec<u8>);
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged, expecting = "expected a string, null, or an object with the field base64")]
@@ -94,7 +121,7 @@ impl TryFrom<Spelled> for Bytes {
 }
 
 /// Replaces `\n` and its like.
-pub(super) fn unescape(text: &str) -> Result<String, String> {
+pub fn unescape(text: &str) -> Result<String, String> {
     let (mut plain, mut chars) = (String::new(), text.chars());
     while let Some(char) = chars.next() {
         plain.push(match (char == '\\').then(|| chars.next()) {
@@ -110,7 +137,7 @@ pub(super) fn unescape(text: &str) -> Result<String, String> {
 }
 
 /// Unescapes a template, and tries it.
-pub(super) fn template(text: &str) -> Result<String, String> {
+pub fn template(text: &str) -> Result<String, String> {
     let template = unescape(text)?;
     render(&template, &TopicPartition::default(), &Record::default(), &mut Vec::new())?;
     match text {
@@ -120,7 +147,7 @@ pub(super) fn template(text: &str) -> Result<String, String> {
 }
 
 /// Appends a record to `out`.
-pub(super) fn render(
+pub fn render(
     template: &str,
     id: &TopicPartition,
     record: &Record,
