@@ -334,7 +334,7 @@ def trial_calm():
             clients.enter_context(consuming(cluster.bootstrap, "billing", "orders", partition))
         end = time.monotonic() + 600
         while time.monotonic() < end:
-            assert not kinds(cluster), cluster.run("cluster", "status")
+            assert not (found := kinds(cluster)), f"{found}; and now:\n{cluster.run('cluster', 'status')}"
             time.sleep(2)
 
 
