@@ -66,6 +66,9 @@
 
 - name: Validate the settings with the package's binary
   when: ringbolt_state.reasons != []
+  vars:
+    # With --check, new files are not there yet.
+    ringbolt_files_are_due: "{{ ansible_check_mode and ringbolt_copied is changed }}"
   block:
     - name: Run ringbolt check
       ansible.builtin.command:
@@ -75,11 +78,11 @@
       changed_when: false
       failed_when: ringbolt_checked.stdout is not match('{')
 
-    # Its other dangers, such as a listener without TLS, are the operator's choice. With --check, new files are not there yet.
+    # Its other dangers, such as a listener without TLS, are the operator's choice.
     - name: Load the keys and certificates
       ansible.builtin.command:
         argv: ["{{ ringbolt_binary }}", check, security, --config, "{{ ringbolt_staged_settings }}"]
-      when: not (ansible_check_mode and ringbolt_copied is changed)
+      when: not ringbolt_files_are_due
       check_mode: false
       register: ringbolt_loaded
       changed_when: false
@@ -94,7 +97,7 @@
         ringbolt_report: "{{ ringbolt_checked.stdout | from_json }}"
         ringbolt_dangers: >-
           {{ ringbolt_report.sections | map(attribute='findings') | flatten | selectattr('level', 'eq', 'danger')
-             | rejectattr('check', 'in', ringbolt_accepted_dangers) | list }}
+             | rejectattr('check', 'in', ringbolt_accepted_dangers + (['key store'] if ringbolt_files_are_due else [])) | list }}
         ringbolt_faults: >-
           {{ ringbolt_report['keys'].must_change
              + ringbolt_dangers | map(attribute='check') | zip(ringbolt_dangers | map(attribute='text')) | map('join', ': ') | list }}
